@@ -20,6 +20,7 @@ struct HeldLease {
 struct JobOf {
     id: JobId,
     poison: bool,
+    has_timeout: bool,
 }
 
 /// A call that is neither a lease request nor a heartbeat.
@@ -290,9 +291,11 @@ impl Worker {
         let result = format!("done-{}-{}-{lease}", self.actor, self.incarnation).into_bytes();
         effects.ledger.completion_sent(held.job.id, lease, &result);
         held.completing = Some(result);
-        // The work has stopped. If the attempt has exceeded its timeout, this completion ends the lease, and another attempt begins.
-        Self::end_belief(lease, held, effects.at, &effects.clock, effects.ledger);
-        held.valid_since = None;
+        // After a timeout, this completion ends the lease, and another attempt begins. Other leases last until its response.
+        if job.has_timeout {
+            Self::end_belief(lease, held, effects.at, &effects.clock, effects.ledger);
+            held.valid_since = None;
+        }
     }
 
     fn settle(&self, lease: LeaseId, settlement: Settlement) -> Call {
@@ -536,6 +539,7 @@ impl Worker {
             job: JobOf {
                 id: lease.job,
                 poison: lease.payload == POISON,
+                has_timeout: lease.timeout_ms.is_some(),
             },
             holder,
             valid_since: Some(effects.at),
