@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping
 from node import MIB, Node
 
 INVALID, LARGE, QUOTA = "invalid_argument", "too_large", "over_quota"
+# Far more than a busy host needs, and far less than quadratic work on a large body takes.
+REFUSAL_SECONDS_MAX = 3
 
 # A method with a path, a body, and headers.
 Request = tuple[str, object] | tuple[str, object, Mapping[str, str]]
@@ -26,6 +28,8 @@ class Checks:
         status, text = self.node.send(line, body, *headers)
         if status >= 400:
             self.slowest = max(self.slowest, (self.node.waited, subject))
+            if self.node.waited > REFUSAL_SECONDS_MAX:
+                self.failures.append(f"{subject}: refused after {self.node.waited:.1f} s")
         self.detail = text[:300].decode(errors="replace")
         return "accepted" if status < 400 else json.loads(text)["code"] if text else str(status)
 

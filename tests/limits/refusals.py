@@ -2,7 +2,7 @@
 """refusals.py QUORATE [GROUP…]: checks the limits of docs/limits.md that a REST request, a command or a leaf can exceed, on nodes with capped memory.
 
 A request at a limit is accepted. One just beyond it gets the documented error, and larger ones get an error until they exceed
-the limit on a body. A collection is filled until it is full. The time of the slowest refusal is printed.
+the limit on a body. A collection is filled until it is full. No refusal may take long.
 """
 
 import itertools
@@ -100,10 +100,12 @@ def requests(checks: Checks) -> None:
     def linked(count: int) -> Request:
         """Each join has 32 links."""
         joins = [{"name": f"j{it}", "kind": "join", "from": names(min(32, count - it))} for it in range(32, count, 32)]
-        copies = [{"name": name, "kind": "copier", "from": ["first"]} for name in names(32)]
-        return pipeline({"name": "first", "kind": "copier"}, *copies, *joins)
+        maps = [{"name": name, "from": ["first"]} for name in names(32)]
+        return pipeline({"name": "first", "kind": "copier"}, *maps, *joins)
 
-    checks.expect("links", linked(129), INVALID)
+    checks.count += 1
+    checks.expect("links at 128", linked(128), "accepted")
+    checks.expect("links at 129", linked(129), INVALID)
     size("stages", 64, INVALID, chain)
     size("items", 1_000, INVALID, lambda it: ("POST /v1/pipelines/p/runs", {"items": [{"payload": 1}] * it}))
     size("item", 512 * KIB, LARGE, lambda it: ("POST /v1/pipelines/p/runs", {"items": [{"payload": "x" * (it - 2)}]}))
