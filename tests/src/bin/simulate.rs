@@ -361,12 +361,17 @@ fn planted(arguments: &Arguments, options: Options) -> ExitCode {
                     .map(|seed| run(seed, options))
                     .find_map(|report| Some((report.seed, report.violations.first()?.promise)))
             });
-            if let Some((seed, promise)) = caught {
-                println!("{name}: detected with seed {seed} as {promise}");
-            } else {
-                println!("{name}: NOT detected in {} seeds", arguments.seeds);
-                missed.fetch_add(1, Ordering::Relaxed);
+            match caught {
+                Some((seed, promise)) if run(seed, options).violations.is_empty() => {
+                    println!("{name}: detected with seed {seed} as {promise}");
+                    continue;
+                }
+                Some((seed, _)) => {
+                    println!("{name}: NOT detected; seed {seed} also fails without it")
+                }
+                None => println!("{name}: NOT detected in {} seeds", arguments.seeds),
             }
+            missed.fetch_add(1, Ordering::Relaxed);
         }
     };
     std::thread::scope(|scope| {
