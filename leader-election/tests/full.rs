@@ -1,4 +1,4 @@
-//! Proves that a cluster with the maximum number of elections rejects further ones, by REST and by gRPC.
+//! Proves that a cluster with the maximum number of elections rejects further ones, by REST and by gRPC, and that a renewal is limited.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::container::door::{By, Door, Grpc};
@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use quorate_core::node::{Config, Node};
 use quorate_core::types::Name;
 use quorate_leader_election::api::Api;
-use quorate_leader_election::machine::{Command, Settings, limits};
+use quorate_leader_election::machine::{Command, Renewal, SessionId, Settings, limits};
 use quorate_leader_election::node::ElectionNode;
 use quorate_leader_election::service::{ElectionService as _, RequestContext};
 use serde_json::json;
@@ -71,5 +71,34 @@ async fn an_election_over_the_limit_is_rejected_and_the_others_continue() {
         let one = door.campaign("e7", "a", by, 20_000).await.unwrap();
         assert!(one.leads);
         door.close(&one.session).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_renewal_has_at_most_1000_sessions_and_16_elections() {
+    let node = Node::start(Config::in_memory()).await.unwrap();
+    node.ready(std::time::Duration::from_secs(60))
+        .await
+        .unwrap();
+    let (service, caller) = (ElectionNode::new(node), RequestContext::default());
+    for (sessions, elections, refusal) in [
+        (1_000, 16, None),
+        (
+            1_001,
+            16,
+            Some("sessions: 1001 items are too many; pass at most 1000"),
+        ),
+        (
+            1_000,
+            17,
+            Some("elections: 17 items are too many; pass at most 16"),
+        ),
+    ] {
+        let renewal = Renewal {
+            sessions: (1..=sessions).map(SessionId).collect(),
+            elections: vec![Name::new("e").unwrap(); elections],
+        };
+        let error = service.renew(&caller, renewal).await.err();
+        assert_eq!(error.as_ref().map(|it| &*it.detail), refusal);
     }
 }

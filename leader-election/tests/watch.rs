@@ -222,6 +222,18 @@ async fn watches_are_rejected_when_they_fill_the_memory_of_the_listener() {
     let sidecar = server
         .sidecar(&[("QUORATE_MEMORY_BYTES", "16777216")])
         .await;
+    let accepted = watches_until_rejected(&sidecar, 400).await;
+    assert!(accepted >= 300, "{accepted}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_has_at_most_10_000_watches() {
+    let server = Container::start().await;
+    assert_eq!(watches_until_rejected(&server, 10_001).await, 10_000);
+}
+
+/// Begins up to `tries` watches on one stream, and returns the number before the first that is over the quota.
+async fn watches_until_rejected(container: &Container, tries: u64) -> u64 {
     let begin = |watch: u64| pb::WatchRequest {
         watch,
         what: Some(pb::watch_request::What::Begin(pb::ObserveRequest {
@@ -232,9 +244,9 @@ async fn watches_are_rejected_when_they_fill_the_memory_of_the_listener() {
     };
     let (up, requests) = tokio::sync::mpsc::channel(1);
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-    let mut grpc = sidecar.grpc();
+    let mut grpc = container.grpc();
     let mut down = grpc.watch(requests).await.unwrap().into_inner();
-    for watch in 1..400 {
+    for watch in 1..=tries {
         up.send(begin(watch)).await.unwrap();
         loop {
             let message = tokio::time::timeout(PATIENCE, down.message()).await;
@@ -242,7 +254,7 @@ async fn watches_are_rejected_when_they_fill_the_memory_of_the_listener() {
                 pb::watch_response::What::Begun(_) => break,
                 pb::watch_response::What::Failed(error) => {
                     assert_eq!(error.code, Code::OverQuota.as_str());
-                    return assert!(watch > 300, "{watch}");
+                    return watch - 1;
                 }
                 _ => {}
             }

@@ -3,9 +3,16 @@
 use super::{JSON, check};
 use crate::container::Container;
 use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use quorate_core::error::{Code, Error};
+use quorate_core::node::{Config, Node};
 use quorate_proto::queue as pb;
+use quorate_work_queue::Queue;
+use quorate_work_queue::machine::{Query, QueueStateMachine};
+use quorate_work_queue::service::RequestContext;
 use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
 
 #[tokio::test]
 async fn invalid_limits_weights_and_selectors_are_rejected_by_name() {
@@ -203,4 +210,26 @@ async fn blobs_and_names() {
         ],
     )
     .await;
+}
+
+#[tokio::test]
+async fn at_most_16_384_requests_wait_for_a_change() {
+    // The service of an embedded queue would retry the refusal.
+    let node = Node::<QueueStateMachine>::start(Config::in_memory())
+        .await
+        .unwrap();
+    node.ready(Duration::from_secs(60)).await.unwrap();
+    let queue = Queue::from_service(Arc::new(node));
+    let job = queue.enqueue("q", &1).await.unwrap();
+    let (service, wait_ms) = (queue.service(), 60_000);
+    let caller = RequestContext {
+        timeout: Duration::from_secs(120),
+        ..RequestContext::default()
+    };
+    let wait = |_| service.query(&caller, Query::WaitJob { job, wait_ms });
+    let mut waits: FuturesUnordered<_> = (0..=16_384).map(wait).collect();
+    let refusal = waits.next().await.unwrap().unwrap_err();
+    assert_eq!(refusal.code, Code::OverQuota, "{refusal}");
+    queue.cancel(job).await.unwrap();
+    assert!(waits.all(|answer| async move { answer.is_ok() }).await);
 }
