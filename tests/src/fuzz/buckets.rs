@@ -18,6 +18,8 @@ use tokio::sync::Notify;
 const READ_FOR: Duration = Duration::from_millis(10);
 /// A client that sends no request has failed within this time.
 const REQUEST_WITHIN: Duration = Duration::from_secs(1);
+/// An object of this size is uploaded in parts.
+const TWO_PARTS_BYTES: usize = (8 << 20) + 1;
 
 const URLS: [&str; 3] = ["s3://b/p", "gs://b/p", "az://b/p"];
 
@@ -100,7 +102,8 @@ pub(super) fn response_seeds() -> Vec<Vec<u8>> {
     let object = format!("200\netag:\"e\"\nlast-modified:{date}\ncontent-encoding:gzip\n\ndata");
     let s3 = "200\n\n<ListBucketResult><EncodingType>url</EncodingType><IsTruncated>true</IsTruncated>\
         <NextContinuationToken>t</NextContinuationToken><Contents><Key>p/a+%20&amp;</Key><Size>1</Size><ETag>e</ETag>\
-        <LastModified>2024-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
+        <LastModified>2024-01-01T00:00:00Z</LastModified></Contents><Upload><Key>p/b</Key><UploadId>u</UploadId>\
+        <Initiated>2024-01-01T00:00:00Z</Initiated></Upload><Part><PartNumber>1</PartNumber></Part></ListBucketResult>";
     let azure = format!(
         "200\n\n\u{feff}<EnumerationResults><Blobs><Blob><Name>p/a</Name><Properties><Last-Modified>{date}</Last-Modified>\
          <Content-Length>1</Content-Length><Content-Type>t</Content-Type><Etag>e</Etag></Properties></Blob></Blobs>\
@@ -112,13 +115,14 @@ pub(super) fn response_seeds() -> Vec<Vec<u8>> {
     let responses = [&object, s3, &azure, error, &keys];
     let cases = (0..4).flat_map(|client| (0..3).map(move |request| [client, request]));
     let seeds = cases.flat_map(|case| responses.map(|it| [&case, it.as_bytes()].concat()));
-    seeds.collect()
+    let upload = "\0\x03200\n\n<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>";
+    seeds.chain([upload.into()]).collect()
 }
 
 /// Makes a request. An input selects the client and the request, and then has the response.
 pub(super) fn responses(input: &[u8]) -> String {
     let (client, input) = select(input, URLS.len() + 1);
-    let (request, response) = select(input, 3);
+    let (request, response) = select(input, 4);
     *lock(&RESPONSE) = Bytes::copy_from_slice(response);
     let token = tempfile::NamedTempFile::new().expect("a temporary file");
     // The last client obtains its keys from the server. All others have fixed ones, so no client contacts another host.
@@ -146,7 +150,8 @@ pub(super) fn responses(input: &[u8]) -> String {
                 match request {
                     0 => outcome(blobs.list("").take(100).try_collect::<Vec<_>>().await),
                     1 => outcome(blobs.get(&blob("a"), 1 << 20).await),
-                    _ => outcome(blobs.put("a", Bytes::new()).await),
+                    2 => outcome(blobs.put("a", Bytes::new()).await),
+                    _ => outcome(blobs.put("a", vec![0; TWO_PARTS_BYTES].into()).await),
                 }
             };
             let end = async {

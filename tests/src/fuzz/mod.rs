@@ -7,6 +7,7 @@
 mod adapters;
 mod buckets;
 pub mod coverage;
+mod dashboard;
 mod film;
 #[path = "../../../core/src/replica/tests/follower.rs"]
 mod follower;

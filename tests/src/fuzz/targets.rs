@@ -2,7 +2,9 @@
 
 use super::http::{RUNTIME, seeds, send};
 use super::prefix::Prefix;
-use super::{Target, adapters, buckets, film, peers, settings, stored, stores, submit, values};
+use super::{
+    Target, adapters, buckets, dashboard, film, peers, settings, stored, stores, submit, values,
+};
 use crate::sim::corpus::{self, Files};
 use axum::Router;
 use bytes::Bytes;
@@ -44,8 +46,17 @@ use tokio_util::sync::CancellationToken;
 pub const TARGETS: &[Target] = &[
     Target {
         name: "queue-api",
-        seeds: || seeds(&QUEUE_API, "quorate.queue.v1.Queues"),
+        seeds: || {
+            let mut all = seeds(&QUEUE_API, "quorate.queue.v1.Queues");
+            all.push(KEYED_ENQUEUE.into());
+            all
+        },
         run: |input| send(&QUEUE_API, input),
+    },
+    Target {
+        name: "dashboard",
+        seeds: dashboard::seeds,
+        run: dashboard::visit,
     },
     Target {
         name: "election-api",
@@ -412,8 +423,11 @@ const FANOUT: &str = r#"{"shards":[{"id":"a","replicas":["http://127.0.0.1:1"],"
 
 const TOML: &str = "[f]\ntimeout_ms = 50\nmerge = \"concat\"\n[[f.shards]]\nid = \"a\"\nreplicas = [\"http://127.0.0.1:1\"]\n";
 
+const KEYED_ENQUEUE: &str = "POST /v1/queues/q/jobs\ncontent-type:application/json\nidempotency-key:k\n\
+    idempotency-key-ttl:60\n\n{\"payload\":1}";
+
 const QUERY: &str = "POST /search/a%20b?x=1\nhost:localhost\nconnection:close, x-a\nx-a:1\nquorate-via:a,b\n\
-    quorate-deadline-ms:40\nquorate-keys:a,b\naccept:application/vnd.quorate.answer+json\n\n{\"q\":1}";
+    quorate-deadline-ms:40\nquorate-key:a%2Cb\naccept:application/vnd.quorate.answer+json\n\n{\"q\":1}";
 
 const LINES: &str = "POST /merge\ncontent-type:application/x-ndjson\n\n\
     {\"shard\":\"a\",\"status\":200,\"body\":{\"hits\":[{\"score\":1}]}}\n\
@@ -474,7 +488,7 @@ static STORED: LazyLock<Files> = LazyLock::new(|| {
 static SNAPSHOT: LazyLock<(SnapshotMeta, Vec<Vec<u8>>)> =
     LazyLock::new(|| corpus::snapshot(&STORED).expect("the corpus is valid"));
 
-fn node<M: StateMachine>() -> Node<M> {
+pub(super) fn node<M: StateMachine>() -> Node<M> {
     RUNTIME.block_on(async {
         let node = Node::start(NodeConfig::in_memory())
             .await
