@@ -31,14 +31,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nfsync = off\nshared_buffers = 16MB\n\
     synchronous_commit = off\nwal_writer_delay = 10s\ndefault_transaction_isolation = serializable\n";
 
-/// A process that is stopped at once when this value is dropped. After SIGKILL, the children of a server would remain.
+/// A process that is stopped at once when this value is dropped, with this signal.
 #[derive(Debug)]
-pub struct Process(Child);
+pub struct Process(Child, Signal);
 
 impl Drop for Process {
     fn drop(&mut self) {
         if matches!(self.0.try_wait(), Ok(None)) {
-            let _ = kill_process(Pid::from_child(&self.0), Signal::QUIT);
+            let _ = kill_process(Pid::from_child(&self.0), self.1);
             let _ = self.0.wait();
         }
     }
@@ -203,12 +203,15 @@ impl Postgres {
                 .await
                 .is_ok()
         };
-        Some((port, self.spawn(command, "pgbouncer.log", is_ready).await))
+        // It has no handler for SIGQUIT, which a background job of a script ignores.
+        let process = self.spawn(command, Signal::KILL, "pgbouncer.log", is_ready);
+        Some((port, process.await))
     }
 
     async fn spawn<F: Future<Output = bool>>(
         &self,
         mut command: Command,
+        stop: Signal,
         log: &str,
         is_ready: impl Fn() -> F,
     ) -> Process {
@@ -218,7 +221,7 @@ impl Postgres {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(file);
-        let mut process = Process(command.spawn().expect("the program exists"));
+        let mut process = Process(command.spawn().expect("the program exists"), stop);
         let deadline = Instant::now() + START_TIMEOUT;
         while !is_ready().await {
             let is_starting = matches!(process.0.try_wait(), Ok(None)) && Instant::now() < deadline;
@@ -303,6 +306,8 @@ impl Server for Postgres {
         let mut command = self.command("postgres");
         command.args(["-D", "data"]);
         let is_ready = || async { self.connect("postgres").await.is_ok() };
-        self.process = Some(self.spawn(command, "postgres.log", is_ready).await);
+        // After SIGKILL, the children of the server would remain.
+        let process = self.spawn(command, Signal::QUIT, "postgres.log", is_ready);
+        self.process = Some(process.await);
     }
 }
