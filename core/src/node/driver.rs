@@ -136,6 +136,8 @@ impl<M: StateMachine> Driver<M> {
     pub(super) async fn run(mut self, mut after_turn: impl FnMut()) {
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_at = MonoInstant::default();
+        // A node can be ready before its first tick.
+        self.record_sizes();
         while !self.is_removed && self.mailbox.take(&mut self.inputs, Some(Duration::ZERO)) {
             if let Err(reason) = self.turn() {
                 return (self.on_fatal)(&reason);
