@@ -851,8 +851,10 @@ impl Pair {
         sessions.sort();
         for session in sessions {
             for (lease, id, cancel) in held(&self.model, session) {
+                // An attempt beyond its time limit fails, and its job is delayed.
+                let delay = Self::delay(&self.rig);
                 self.model
-                    .end(lease, AttemptOutcome::Unclaimed, None, &|_| None);
+                    .end(lease, AttemptOutcome::Unclaimed, None, &delay);
                 // A job that its other attempt has completed can be evicted when this lease ends.
                 if cancel && self.model.job(id).is_some() {
                     self.model.cancel(id);
