@@ -31,7 +31,7 @@ build: ## build the crates and the quorate binary, optimized
 dist: ## build a release for Linux on x86-64 and arm64 in target/dist: archives, wheels, images, chart; COSIGN_KEY=FILE signs it
 	deploy/dist/build
 
-dist-profile: ## record the profile with which `make dist` optimizes the programs for x86-64; BINARIES=DIR has an existing quorate-bench
+dist-profile: ## record the profile with which `make dist` optimizes the programs for x86-64
 	deploy/dist/profile
 
 dist-sign: ## sign what `make dist` has built with COSIGN_KEY

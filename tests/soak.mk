@@ -12,7 +12,7 @@ SIMULATE := $(SOAK)/release/simulate --jobs $$(nproc)
 SOAK_SIMULATIONS := soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
 SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
 SOAK_PARTS := soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools $(SOAK_SIMULATIONS) soak-shipped $(SOAK_PROCESSES) \
-    soak-tests-build soak-tests soak-films
+    soak-units-build soak-tests-build soak-tests soak-films
 .PHONY: $(SOAK_PARTS) soak-programs
 
 # The parts use real clocks or all processors, so they run one after the other.
@@ -73,7 +73,7 @@ soak-other-faults:
 	$(SOAK_BIN)/chaos --pattern postgres --seed 7 --faults 200
 
 soak-containers:
-	BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images deploy/images/build
+	CHECK_SIZES=1 BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images deploy/images/build
 	$(SOAK_BIN)/e2e --only attacks
 
 soak-kubernetes:
@@ -81,7 +81,10 @@ soak-kubernetes:
 	$(MAKE) --no-print-directory kube-test BINARIES=$(SHIPPED)
 
 # These tests need the hooks for planted bugs and for the next machine level.
-soak-tests-build: test-install
+soak-units-build:
+	$(SOAK_TEST) --no-run --lib
+
+soak-tests-build: test-install soak-units-build
 	$(SOAK_TEST) --no-run
 
 soak-tests: soak-tests-build

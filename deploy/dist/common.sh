@@ -9,7 +9,7 @@ VERSION=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Carg
 IMAGES=(leader-election work-queue scatter-gather quorate)
 # The names of functions in the stored profile depend on this list, because it decides the features of all crates.
 PACKAGES=(-p quorate -p quorate-bench -p quorate-leader-election -p quorate-work-queue -p quorate-scatter-gather)
-STORED_PROFILE=deploy/dist/x86_64.profdata.gz
+STORED_PROFILE=deploy/dist/x86_64.proftext.gz
 
 fail() { echo "$1" >&2; exit "${2:-1}"; }
 
