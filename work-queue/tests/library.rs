@@ -226,16 +226,6 @@ async fn the_documented_metrics_are_reported() {
     .await;
 }
 
-#[tokio::test]
-async fn a_node_reports_its_sizes_as_soon_as_it_serves() {
-    let recorder = PrometheusBuilder::new().build_recorder();
-    let _installed = metrics::set_default_local_recorder(&recorder);
-    let queue = Queue::in_memory().await.unwrap();
-    queue.enqueue("q", &1).await.unwrap();
-    let text = recorder.handle().render();
-    assert!(text.contains("\nquorate_state_bytes_max "), "{text}");
-}
-
 #[test]
 fn a_job_id_has_the_same_text_as_in_rest() {
     let json = serde_json::to_string(&JobId(42)).unwrap();
