@@ -228,6 +228,10 @@ impl<P: Workload> World<P> {
         self.complete_upgrade();
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for id in nodes {
+            // A node could otherwise notice its stopped disk so late that a short run ends before its recovery.
+            if self.is_lossy() && self.nodes.get(&id).is_some_and(|it| it.disk.is_off()) {
+                self.kill(id, true);
+            }
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.paused_until = 0;
                 node.stop_disk_after(None);
