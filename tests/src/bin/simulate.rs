@@ -367,7 +367,7 @@ fn planted(arguments: &Arguments, options: Options) -> ExitCode {
                     continue;
                 }
                 Some((seed, _)) => {
-                    println!("{name}: NOT detected; seed {seed} also fails without it")
+                    println!("{name}: NOT detected; seed {seed} also fails without it");
                 }
                 None => println!("{name}: NOT detected in {} seeds", arguments.seeds),
             }
