@@ -87,6 +87,25 @@ def patches(names, lines=""):
     return "[patch.crates-io]\n" + "".join(f"{name}.path = '{UNPACKED / name}'\n" for name in names)
 
 
+def code_blocks(page: Path, language: str) -> list[tuple[str, str]]:
+    """Returns the flags and the text of each block of a Markdown file in this language."""
+    return re.findall(rf"^```{language}(.*?)\n(.*?)^```", page.read_text(), re.M | re.S)
+
+
+def examples(name: str) -> tuple[str, list[tuple[str, str]]]:
+    """Returns the Cargo lines and the programs of the README of an unpacked crate."""
+    readme = setup = UNPACKED / name / "README.md"
+    # The command line has no library, so the README of the repository takes its place. It links its Cargo lines.
+    if name == "quorate":
+        readme, setup = ROOT / "README.md", ROOT / "docs/getting-started.md"
+    lines = "".join(text for _, text in code_blocks(setup, "toml") if "dependencies]" in text)
+    programs = code_blocks(readme, "rust")
+    # Applications use a store only through quorate-leader-election.
+    assert programs or name.startswith("quorate-store-"), f"{name}: add a program to {readme}"
+    assert lines or not programs, f"{name}: add the Cargo lines of the programs to {setup}"
+    return lines, programs
+
+
 def features(crates):
     for crate in crates:
         public = sorted(public_features(crate))
@@ -115,6 +134,7 @@ def archives(_=None):
         for path in (path for path in files if path.endswith(".rs")):
             for included in re.findall(r'(?:#\[path = |include_\w+!\()"([^"]+)"', files[path].decode()):
                 assert os.path.normpath(f"{path}/../{included}") in files, f"{name}: {path} needs {included}"
+        examples(name)
     print(f"packaged: {' '.join(PUBLISHED)}", flush=True)
 
 
@@ -132,15 +152,9 @@ def contents(crates):
 def readmes(crates):
     archives()
     for name in (crate["name"] for crate in crates):
-        # The command line has no library, so the README of the repository takes its place.
-        directory = ROOT if name == "quorate" else UNPACKED / name
-        blocks = re.findall(r"^```(\w+)(.*?)\n(.*?)^```", (directory / "README.md").read_text(), re.M | re.S)
-        lines = "".join(text for language, _, text in blocks if language == "toml")
-        programs = [(flags, text) for language, flags, text in blocks if language == "rust"]
-        # Applications use a store only through quorate-leader-election.
-        if name.startswith("quorate-store-") and not programs:
+        lines, programs = examples(name)
+        if not programs:
             continue
-        assert lines and programs, f"{name}: the README needs Cargo lines and a program"
         used = [crate for crate in PUBLISHED if re.search(rf"^{crate} =", lines, re.M)]
         manifest = f"[package]\nname = 'readme-{name}'\nedition = '2024'\n{lines}[workspace]\n{patches(used, lines)}"
         files, runs = {"Cargo.toml": manifest.encode()}, []
