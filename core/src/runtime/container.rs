@@ -14,7 +14,6 @@ use super::settings::{Pattern, Settings};
 use super::shutdown::Shutdown;
 use super::{ProcessRole, health, problem, telemetry};
 use crate::connections::MEMORY_SHARE;
-use crate::memory;
 use crate::service::ClusterInfo;
 use crate::tls::listener::ListenerTls;
 use axum::Router;
@@ -267,8 +266,7 @@ impl Container {
         let server = Server {
             ingress: Arc::clone(&self.ingress),
             connections_max: settings.max_connections as usize,
-            memory_bytes: memory::available(settings.memory_bytes)
-                / memory_share(self.common.pattern),
+            memory_bytes: settings.available_memory() / memory_share(self.common.pattern),
             tls: tls.clone(),
             drain: self.context.drain.clone(),
             abort: self.abort.clone(),

@@ -180,8 +180,8 @@ pub(super) async fn read(
     let mut reserved = ReservedBytes::default();
     let mut first = Bytes::new();
     let mut whole = BodyBuffer {
-        bytes: Vec::new(),
         announced: announced.and_then(|bytes| usize::try_from(bytes).ok()),
+        ..BodyBuffer::default()
     };
     let mut trailers = None;
     let mut bytes = 0_u64;
@@ -221,7 +221,7 @@ pub(super) async fn read(
         body: if whole.bytes.is_empty() {
             first
         } else {
-            whole.bytes.into()
+            whole.finish().into()
         },
         trailers,
         reserved,
@@ -233,7 +233,10 @@ pub(super) async fn read(
 }
 
 /// A body of several frames.
+#[derive(Default)]
 struct BodyBuffer {
+    /// The blocks before `bytes`.
+    blocks: Vec<Vec<u8>>,
     bytes: Vec<u8>,
     /// The `Content-Length`.
     announced: Option<usize>,
@@ -242,11 +245,18 @@ struct BodyBuffer {
 /// The largest allocation before the bytes arrive, so that an incorrect `Content-Length` takes little memory.
 const FIRST_CAPACITY_MAX: usize = 2 << 20;
 
+/// A longer body of unknown length is kept in blocks. A buffer that doubles would need three times the memory that is counted.
+const BLOCK_BYTES: usize = 1 << 20;
+
 impl BodyBuffer {
-    /// Appends a frame. The capacity doubles up to the announced length.
+    /// Appends a frame. The capacity doubles up to the announced length, or else up to a block.
     fn append(&mut self, data: &[u8]) {
         let needed = self.bytes.len() + data.len();
-        if needed > self.bytes.capacity() {
+        let is_full = needed > self.bytes.capacity();
+        if is_full && self.announced.is_none() && needed > BLOCK_BYTES {
+            let next = Vec::with_capacity(BLOCK_BYTES.max(data.len()));
+            self.blocks.push(std::mem::replace(&mut self.bytes, next));
+        } else if is_full {
             let double = 2 * self.bytes.capacity();
             let capacity = match self.announced.filter(|announced| *announced >= needed) {
                 Some(announced) => double.max(FIRST_CAPACITY_MAX).min(announced),
@@ -257,33 +267,49 @@ impl BodyBuffer {
         }
         self.bytes.extend_from_slice(data);
     }
+
+    fn finish(mut self) -> Vec<u8> {
+        if self.blocks.is_empty() {
+            return self.bytes;
+        }
+        self.blocks.push(self.bytes);
+        self.blocks.concat()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn filled(bytes: usize, announced: Option<usize>) -> BodyBuffer {
+    fn filled(bytes: usize, announced: Option<usize>) -> Vec<u8> {
         let mut whole = BodyBuffer {
-            bytes: Vec::new(),
             announced,
+            ..BodyBuffer::default()
         };
-        for frame in vec![7; bytes].chunks(16_000) {
-            whole.append(frame);
-        }
-        assert_eq!(whole.bytes, vec![7; bytes]);
+        let body = Vec::from_iter((0..251).cycle().take(bytes));
+        body.chunks(16_000).for_each(|frame| whole.append(frame));
+        let whole = whole.finish();
+        assert!(whole == body);
         whole
+    }
+
+    #[test]
+    fn a_long_body_of_unknown_length_takes_little_more_than_its_bytes() {
+        let mut whole = BodyBuffer::default();
+        (0..1_025).for_each(|_| whole.append(&[7; 16_000]));
+        let blocks: usize = whole.blocks.iter().map(Vec::capacity).sum();
+        assert!(blocks + whole.bytes.capacity() < 18_000_000);
     }
 
     /// A body takes the announced memory, at most twice its length otherwise, and a false length does no harm.
     #[test]
     fn bodies_take_the_memory_that_they_need() {
         for bytes in [20_000, (1 << 20) + 1_000, 5 << 20] {
-            assert_eq!(filled(bytes, Some(bytes)).bytes.capacity(), bytes);
-            assert!(filled(bytes, None).bytes.capacity() <= 2 * bytes);
-            assert!(filled(bytes, Some(100)).bytes.capacity() <= 2 * bytes);
+            assert_eq!(filled(bytes, Some(bytes)).capacity(), bytes);
+            assert!(filled(bytes, None).capacity() <= 2 * bytes);
+            assert!(filled(bytes, Some(100)).capacity() <= 2 * bytes);
         }
         let little = filled(20_000, Some(1 << 30));
-        assert!(little.bytes.capacity() <= FIRST_CAPACITY_MAX);
+        assert!(little.capacity() <= FIRST_CAPACITY_MAX);
     }
 }

@@ -10,7 +10,10 @@ use std::sync::Arc;
 /// # Errors
 /// Files that cannot be used, or `https://` without a certificate authority.
 pub fn hosts(settings: &Settings, url: Option<(&str, &LeafUrl)>) -> Result<Arc<Hosts>, Failure> {
-    let admission = Admission::new(AdmissionCaps::default());
+    let mut caps = AdmissionCaps::default();
+    // In a small container, the responses of leaves would otherwise end the process before they reach their limit.
+    caps.bytes = caps.bytes.min(settings.available_memory() / 2);
+    let admission = Admission::new(caps);
     match settings.servers_tls() {
         Some(files) => Ok(Hosts::secured(admission, &files)?),
         None => match url.filter(|(_, url)| url.is_secure()) {

@@ -44,6 +44,12 @@ impl fmt::Display for Origin {
 pub(super) type Given = BTreeMap<&'static str, (String, Origin)>;
 
 impl Settings {
+    /// Returns the memory of this process in bytes: the setting, the limit of its container, or the memory of the host.
+    #[doc(hidden)]
+    pub fn available_memory(&self) -> u64 {
+        crate::memory::available(self.memory_bytes)
+    }
+
     /// Loads the settings of this process from its environment, its configuration file and `flags`.
     ///
     /// # Errors

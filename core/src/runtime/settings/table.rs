@@ -129,7 +129,7 @@ settings! {
     join: Option<JoinAddresses> { "QUORATE_JOIN" "LIST" Fallback::None, SERVE }
     /// directory of the replicated log, which serve requires; with a store, the place of a cache
     data_dir: Option<PathBuf> { "QUORATE_DATA_DIR" "DIR" Fallback::None, SERVE }
-    /// memory of this replica in bytes; by default the limit of its container, or the memory of the host
+    /// memory of this process in bytes; by default the limit of its container, or the memory of the host
     memory_bytes: Option<u64> { "QUORATE_MEMORY_BYTES" "BYTES" Fallback::None, SERVE }
     /// activate a new machine level as soon as all replicas know it, without `quorate cluster upgrade`
     upgrade_automatically: bool { "QUORATE_UPGRADE_AUTOMATICALLY" "BOOL" Fallback::Text("0"), SERVE }
