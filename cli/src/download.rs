@@ -15,6 +15,19 @@ pub(crate) enum Content<'a> {
     File(&'a Blob),
 }
 
+/// Fails without a blob store.
+pub(crate) fn require_store(store: Option<&Blobs>) -> Outcome<&Blobs> {
+    let advice =
+        "the files are in the blob store of the workers; set --blobs (QUORATE_BLOBS) to it";
+    store.ok_or_else(|| Failure::config(advice))
+}
+
+/// Creates the directory of `--to`, or one below it.
+pub(crate) fn create_dir(dir: &Path) -> Outcome {
+    let advice = "name a writable directory with --to";
+    std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, format!("{error}; {advice}")))
+}
+
 /// Returns a distinct file name for a result, unless it is empty, and for each of its files. The names begin with `index`.
 pub(crate) fn named<'a>(
     (name, result): (&str, &'a [u8]),

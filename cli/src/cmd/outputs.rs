@@ -15,9 +15,6 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-const NO_STORE: &str =
-    "the files are in the blob store of the workers; set --blobs (QUORATE_BLOBS) to it";
-
 #[derive(Debug, Args)]
 pub(super) struct Outputs {
     /// The job or the batch
@@ -90,8 +87,8 @@ impl Outputs {
             .map(|job| format!("{} is {}", job.job, job.state))
             .collect();
         let store = connect::existing_blobs(settings)?;
-        std::fs::create_dir_all(&self.to).map_err(|error| Failure::file(&self.to, error))?;
-        let store = || store.as_ref().ok_or_else(|| Failure::config(NO_STORE));
+        download::create_dir(&self.to)?;
+        let store = || download::require_store(store.as_ref());
         let (mut written, mut taken) = (Vec::new(), BTreeSet::new());
         for job in jobs {
             let files = download::expand(&job.files, store()).await?;

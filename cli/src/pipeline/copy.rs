@@ -5,7 +5,6 @@ use crate::connect;
 use crate::download::{self, Content};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
-use crate::submit::files::require_store;
 use clap::Args;
 use quorate_core::runtime::Settings;
 use quorate_core::text::{count, hex};
@@ -49,7 +48,7 @@ impl CopyOptions {
             return Ok(Vec::new());
         };
         let store = connect::existing_blobs(settings)?;
-        let store = || require_store(store.as_ref());
+        let store = || download::require_store(store.as_ref());
         let mut files = Vec::new();
         for ItemView { item, .. } in items {
             files.push(download::expand(&item.inputs, store()).await?);
@@ -69,7 +68,7 @@ impl CopyOptions {
             .into_iter()
             .chain(dirs.iter().map(|it| dir.join(it)))
         {
-            std::fs::create_dir_all(&dir).map_err(|error| Failure::file(&dir, error))?;
+            download::create_dir(&dir)?;
         }
         let named = planned.into_iter();
         let named = named.map(|it| (it.path.to_string_lossy().into_owned(), it.content));

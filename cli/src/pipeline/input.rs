@@ -157,8 +157,11 @@ impl Start {
         let to = target.connect().await?;
         let (queue, settings) = (&to.queue, &to.settings);
         let has_files = inputs.iter().any(|input| input.file.is_some());
+        let or_local = |failure: Failure| {
+            Failure::config(format!("{failure}. With --local, a run needs no store"))
+        };
         let blobs = match has_files {
-            true => Some(require_store(connect::blobs(settings)?)?),
+            true => Some(require_store(connect::blobs(settings)?).map_err(or_local)?),
             false => None,
         };
         let fingerprint = fingerprint(&inputs, &items)?;
@@ -211,7 +214,7 @@ impl Start {
         let watching = self.watching.watch(queue, (&run, &view), mode, output);
         let waiting = Box::pin(async { tokio::try_join!(feeding, watching).map(drop) });
         match workers {
-            Some(workers) => workers.run_during(&to, (&run, &view), waiting).await?,
+            Some(workers) => workers.run_during(&to, &view, waiting).await?,
             None => waiting.await?,
         }
         if self.copy.to.is_some() {

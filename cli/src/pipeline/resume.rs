@@ -94,6 +94,9 @@ impl Resume {
                 run.id
             )));
         }
+        if is_local && !is_resumed && find(&|_, other| other == key).is_none() {
+            refuse_beside_unfinished(&runs)?;
+        }
         let mut new = NewRun::default();
         new.key = Some(key.into());
         (new.open, new.fingerprint) = (true, Some(fingerprint));
@@ -206,6 +209,18 @@ impl Resume {
         let after = run.view().await?;
         say(summary(before, &after, &Vec::from_iter(changes)));
         Ok(true)
+    }
+}
+
+/// Refuses a new local run if another one has waiting jobs. The runs share their queues, so those jobs would come first.
+fn refuse_beside_unfinished(runs: &[RunView]) -> Outcome {
+    let mut unfinished = runs.iter().filter(|it| !it.state.is_final());
+    match unfinished.find(|it| it.stages.iter().any(|it| it.counts.unfinished() > 0)) {
+        None => Ok(()),
+        Some(RunView { id, pipeline, .. }) => Err(Failure::refused(format!(
+            "run {id} has another input or other stages, and is unfinished; repeat its command to continue it, or end it with \
+             `quorate pipeline cancel {pipeline} {id} --local`"
+        ))),
     }
 }
 

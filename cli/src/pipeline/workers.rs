@@ -12,7 +12,7 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::LogFormat;
 use quorate_core::runtime::{Settings, Shutdown, telemetry};
 use quorate_work_queue::agent::{self, DisplayMode, JobExecutor, supervisor};
-use quorate_work_queue::{Name, PipelineSpec, Queue, Run, RunView, Stage};
+use quorate_work_queue::{Name, PipelineSpec, RunView, Stage};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -94,13 +94,10 @@ impl Workers {
     pub(crate) async fn run_during(
         mut self,
         to: &Connection,
-        (run, view): (&Run, &RunView),
+        view: &RunView,
         waiting: impl Future<Output = Outcome>,
     ) -> Outcome {
         log_problems(to.settings.clone())?;
-        if !run.is_existing() {
-            refuse_beside_unfinished(&to.queue, run, view).await?;
-        }
         self.config.blobs = to.settings.blobs.as_ref().map(|url| url.0.clone());
         let stop = Shutdown::on_signals().map_err(cannot_start)?.token();
         let working = async {
@@ -134,25 +131,6 @@ fn log_problems(mut settings: Settings) -> Outcome {
     }
     settings.log_format.get_or_insert(LogFormat::Text);
     Ok(telemetry::init(&settings, Destination::Stderr, "quorate")?)
-}
-
-/// Cancels a new run and fails if another one has waiting jobs. The runs share their queues, so those jobs would come first.
-async fn refuse_beside_unfinished(queue: &Queue, run: &Run, view: &RunView) -> Outcome {
-    let pipeline = &view.pipeline;
-    let runs = queue.runs(pipeline.as_str(), usize::MAX).await?;
-    let mut others = runs
-        .iter()
-        .filter(|it| it.id != view.id && !it.state.is_final());
-    let Some(other) = others.find(|it| it.stages.iter().any(|it| it.counts.unfinished() > 0))
-    else {
-        return Ok(());
-    };
-    run.cancel().await?;
-    Err(Failure::refused(format!(
-        "run {0} has another input or other stages, and is unfinished; repeat its command to continue it, or end it with \
-         `quorate pipeline cancel {pipeline} {0} --local`",
-        other.id
-    )))
 }
 
 async fn collect(to: &Connection) -> Outcome {

@@ -167,6 +167,8 @@ fn a_log_shows_the_run_and_its_progress_and_a_killed_run_can_be_replaced() {
     let (_, error) = project.ends(1, other);
     let cancel = hint(&error, "pipeline cancel");
     assert_eq!(cancel, format!("pipeline cancel p {id} --local"));
+    let (shown, _) = project.ends(0, "pipeline get p --local");
+    assert!(shown.contains(id), "a refused run hides it: {shown}");
     project.ends(0, cancel);
     // The killed worker has listed another command for this stage.
     project.define(&[stage("a", "map", &[], "true")]);
@@ -259,4 +261,13 @@ fn after_a_correction_only_two_jobs_run_and_the_results_have_their_names() {
     }
     let (_, error) = project.ends(2, &format!("{run} --from chek"));
     assert!(error.contains("choose from clean, check, pack"), "{error}");
+}
+
+#[test]
+fn a_file_in_the_place_of_the_results_is_reported_with_advice() {
+    let project = Project::new(&[stage("a", "map", &[], "true")]);
+    project.write("taken", "kept");
+    let (_, error) = project.ends(78, "pipeline run p.yaml 1 --local --to taken");
+    assert!(error.contains("name a writable directory"), "{error}");
+    assert_eq!(project.read("taken"), "kept");
 }
