@@ -2,6 +2,7 @@
 #![allow(clippy::print_stdout, reason = "a command")]
 
 use clap::Parser;
+use clap::builder::PossibleValuesParser;
 use quorate_tests::fuzz::TARGETS;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::fs::File;
@@ -16,6 +17,7 @@ const MEMORY_BYTES_MAX: u64 = 8 << 30;
 #[derive(Parser)]
 struct Arguments {
     /// Names of the targets; all without names
+    #[arg(value_parser = PossibleValuesParser::new(TARGETS.iter().map(|target| target.name)))]
     targets: Vec<String>,
     /// Seconds for each target
     #[arg(long, default_value_t = 10)]

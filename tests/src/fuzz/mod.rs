@@ -16,6 +16,7 @@ mod peers;
 #[allow(dead_code, reason = "only the dashboard changes pages")]
 #[path = "../../../core/src/runtime/dashboard/prefix.rs"]
 mod prefix;
+mod scatter;
 mod settings;
 mod stored;
 mod stores;

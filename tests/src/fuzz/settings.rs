@@ -1,4 +1,4 @@
-//! The texts that users write: variables, URLs, patterns, definitions of pipelines, and files in several encodings.
+//! The texts that users write: settings, roles, URLs, patterns, definitions of pipelines, and files in several encodings.
 
 #[allow(dead_code, reason = "only the command line walks directories")]
 #[path = "../../../cli/src/submit/pattern.rs"]
@@ -6,6 +6,7 @@ mod pattern;
 
 use super::targets::outcome;
 use quorate_core::encoding::{self, Lines};
+use quorate_core::runtime::roles::Roles;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{Pattern, Settings, telemetry};
 use quorate_core::supervisor::script;
@@ -20,6 +21,12 @@ pub(super) const VARIABLES: &str = "QUORATE_STORE=postgres://u:p@h/d\nQUORATE_BL
     OTEL_EXPORTER_OTLP_ENDPOINT=h:1\nOTEL_EXPORTER_OTLP_PROTOCOL=grpc\nOTEL_EXPORTER_OTLP_HEADERS=a=b%20c,d=e\n\
     OTEL_TRACES_SAMPLER=traceidratio\nOTEL_TRACES_SAMPLER_ARG=0.5\nOTEL_RESOURCE_ATTRIBUTES=a=b\nOTEL_BSP_MAX_QUEUE_SIZE=9\n\
     OTEL_BSP_MAX_EXPORT_BATCH_SIZE=3\nOTEL_SPAN_EVENT_COUNT_LIMIT=1\nOTEL_TRACES_EXPORTER=otlp\nOTEL_PROPAGATORS=b3";
+
+pub(super) const FILES: [&str; 2] = [
+    "listen = '[::1]:1'\nraft_timeout_ms = 500\nblobs = 's3://b/p'\nlog_format = 'json'\n",
+    "[a]\ntokens = ['sha256:13dcf88abf479b66e07b1f2727a7021d57012e5b3aaad2c46adcbf4cdc8a9eec']\nproducer = ['v-*']\n\
+     [b]\ncertificates = ['quorate://c/client/b']\nworker = ['q']\nreader = ['*']\n",
+];
 
 pub(super) const POSTGRES_URL: &str = "postgres://u:p%40@a:1,[::1],%2Ftmp/d?sslmode=require&connect_timeout=3&schema=s&pgbouncer=true\
     &channel_binding=prefer&sslnegotiation=direct&target_session_attrs=read-write&options=-c%20a%3Db";
@@ -50,6 +57,21 @@ pub(super) fn variables(input: &[u8]) -> String {
         &Vec::from_iter(own),
     );
     format!("{:?} {traces:?}", settings.err())
+}
+
+/// Reads a file as the configuration, and as the roles.
+pub(super) fn file(input: &[u8]) -> String {
+    let file = file_with(input);
+    let path = file.path().display().to_string();
+    let variables = [("QUORATE_CONFIG", path.as_str())];
+    let settings = Settings::load_from(Pattern::WorkQueue, &FlagValues::default(), &variables);
+    format!("{:?} {:?}", settings.err(), Roles::read(file.path()).err()).replace(&path, "")
+}
+
+fn file_with(content: &[u8]) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, content).expect("a writable file");
+    file
 }
 
 pub(super) fn postgres_url(input: &[u8]) -> String {
@@ -104,8 +126,7 @@ pub(super) fn text(input: &[u8]) -> String {
     if let Ok(lines) = &lines {
         assert!(lines.iter().all(|it| it.len() <= 64), "{lines:?}");
     }
-    let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    std::fs::write(&file, input).expect("a writable file");
+    let file = file_with(input);
     let error = script::explain(file.path().as_os_str(), io::ErrorKind::NotFound.into());
     let advice = error.to_string().rsplit(';').next().map(str::to_owned);
     format!("{} {} {advice:?}", outcome(whole), outcome(lines))

@@ -3,12 +3,13 @@
 use super::http::{RUNTIME, seeds, send};
 use super::prefix::Prefix;
 use super::{
-    Target, adapters, buckets, dashboard, film, peers, settings, stored, stores, submit, values,
+    Target, adapters, buckets, dashboard, film, peers, scatter, settings, stored, stores, submit,
+    values,
 };
 use crate::sim::corpus::{self, Files};
 use axum::Router;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderValue;
 use prost::Message as _;
 use quorate_core::error::Error;
 use quorate_core::machine::StateMachine;
@@ -23,16 +24,6 @@ use quorate_leader_election::machine::{
 };
 use quorate_leader_election::node::ElectionNode;
 use quorate_proto::scatter::LeafPart;
-use quorate_scatter_gather::api::{Api as ScatterApi, gate_router};
-use quorate_scatter_gather::application::merge_router;
-use quorate_scatter_gather::definition::FanoutSpec;
-use quorate_scatter_gather::gate::Gate;
-use quorate_scatter_gather::merge::{MergeSpec, Merger as _, ShardAnswer};
-use quorate_scatter_gather::pool::{
-    AdmissionCaps, LeafUrl, Reply, ReservedBytes, read_grpc_response, read_tied_response,
-};
-use quorate_scatter_gather::root::{Origin as DefinitionOrigin, Root};
-use quorate_scatter_gather::server::fanouts_file;
 use quorate_work_queue::agent::{ProgressParser, restore_checkpoint};
 use quorate_work_queue::machine::{
     self as queue, Command as QueueCommand, LeaseRequest, NewJob, QueueStateMachine, Settings,
@@ -66,28 +57,31 @@ pub const TARGETS: &[Target] = &[
     Target {
         name: "scatter-api",
         seeds: || {
-            let mut all = seeds(&SCATTER_API, "quorate.scatter.v1.Scatter");
-            all.push(QUERY.into());
+            let mut all = seeds(&scatter::API, "quorate.scatter.v1.Scatter");
+            all.push(scatter::QUERY.into());
             all
         },
-        run: |input| send(&SCATTER_API, input),
+        run: |input| send(&scatter::API, input),
     },
     Target {
         name: "gate",
-        seeds: || vec![QUERY.into()],
-        run: |input| send(&GATE, input),
+        seeds: || {
+            let tied = scatter::QUERY.replace("x-a:1", "quorate-tied:twin");
+            vec![scatter::QUERY.into(), tied.into()]
+        },
+        run: |input| send(&scatter::GATE, input),
     },
     Target {
         name: "fanouts",
         seeds: || {
             let numbered = r#"{"f":{"tied":true,"merge":"concat","shards":{"count":2,"replicas":["k8s+http://s-${shard}.s.n.svc:1/x"]}}}"#;
             vec![
-                format!("{{\"f\":{FANOUT}}}").into(),
-                TOML.into(),
+                format!("{{\"f\":{}}}", scatter::FANOUT).into(),
+                scatter::TOML.into(),
                 numbered.into(),
             ]
         },
-        run: fanouts,
+        run: scatter::fanouts,
     },
     Target {
         name: "answers",
@@ -95,7 +89,7 @@ pub const TARGETS: &[Target] = &[
             let answer = r#"{"hits":[{"id":"x","score":3},{"id":"y","score":1.5e3}],"value":1,"facets":{"de":2}}"#;
             vec![answer.into(), b"plain".to_vec()]
         },
-        run: answers,
+        run: scatter::answers,
     },
     Target {
         name: "adapter-pages",
@@ -114,8 +108,8 @@ pub const TARGETS: &[Target] = &[
     },
     Target {
         name: "merge-container",
-        seeds: || vec![LINES.into()],
-        run: |input| send(&MERGE_CONTAINER, input),
+        seeds: || vec![scatter::LINES.into()],
+        run: |input| send(&scatter::MERGE_CONTAINER, input),
     },
     Target {
         name: "grpc-errors",
@@ -143,12 +137,12 @@ pub const TARGETS: &[Target] = &[
                 b"14\na%20b\n".to_vec(),
             ]
         },
-        run: grpc_response,
+        run: scatter::grpc_response,
     },
     Target {
         name: "tied-responses",
         seeds: || vec![b"+200 2\ncontent-type:text/plain\n\ngrpc-status:0\n\n{}".to_vec()],
-        run: tied_response,
+        run: scatter::tied_response,
     },
     Target {
         name: "peers",
@@ -394,6 +388,11 @@ pub const TARGETS: &[Target] = &[
         run: settings::variables,
     },
     Target {
+        name: "settings-files",
+        seeds: || settings::FILES.map(Into::into).into(),
+        run: settings::file,
+    },
+    Target {
         name: "pipeline-files",
         seeds: || settings::PIPELINES.map(Into::into).into(),
         run: settings::pipeline,
@@ -415,23 +414,8 @@ pub const TARGETS: &[Target] = &[
     },
 ];
 
-const FANOUT: &str = r#"{"shards":[{"id":"a","replicas":["http://127.0.0.1:1"],"range":["a","m"]},
-    {"id":"b","replicas":["http://127.0.0.1:1"],"range":["m","z"]}],"policy":{"quorum":1,"required":["a"]},"timeout_ms":50,
-    "hedge":{"delay_ms":5,"budget":0.1},"merge":{"top_k":{"pointer":"/hits","score":"/score","k":3}},
-    "request":{"method":"POST","path":"/${shard}?${query}","headers":{"x-from":"${from}"},"body":"{\"q\":${body}}"},
-    "routes":[{"path":"/search/*"}]}"#;
-
-const TOML: &str = "[f]\ntimeout_ms = 50\nmerge = \"concat\"\n[[f.shards]]\nid = \"a\"\nreplicas = [\"http://127.0.0.1:1\"]\n";
-
 const KEYED_ENQUEUE: &str = "POST /v1/queues/q/jobs\ncontent-type:application/json\nidempotency-key:k\n\
     idempotency-key-ttl:60\n\n{\"payload\":1}";
-
-const QUERY: &str = "POST /search/a%20b?x=1\nhost:localhost\nconnection:close, x-a\nx-a:1\nquorate-via:a,b\n\
-    quorate-deadline-ms:40\nquorate-key:a%2Cb\naccept:application/vnd.quorate.answer+json\n\n{\"q\":1}";
-
-const LINES: &str = "POST /merge\ncontent-type:application/x-ndjson\n\n\
-    {\"shard\":\"a\",\"status\":200,\"body\":{\"hits\":[{\"score\":1}]}}\n\
-    {\"shard\":\"b\",\"status\":200,\"content_type\":\"text/plain\",\"body_base64\":\"eA==\"}\n";
 
 static QUEUE: LazyLock<Node<QueueStateMachine>> = LazyLock::new(node);
 
@@ -449,30 +433,6 @@ static ELECTION_API: LazyLock<Router> = LazyLock::new(|| {
     let api =
         quorate_leader_election::api::Api::new(service, "serve", None, CancellationToken::new());
     api.router().expect("a valid description")
-});
-
-/// A root whose definitions cannot be changed, so that it calls only the closed port of [`FANOUT`].
-static SCATTER_API: LazyLock<Router> = LazyLock::new(|| {
-    let _in_runtime = RUNTIME.enter();
-    let root = Root::new(AdmissionCaps::default());
-    let spec: FanoutSpec = serde_json::from_str(FANOUT).expect("a valid definition");
-    let name = "fanout".parse().expect("a valid name");
-    root.put(&name, spec, DefinitionOrigin::File)
-        .expect("a valid definition");
-    ScatterApi::new(root, false)
-        .router()
-        .expect("a valid description")
-});
-
-static GATE: LazyLock<Router> = LazyLock::new(|| {
-    let url = LeafUrl::parse("http://127.0.0.1:1").expect("a valid URL");
-    gate_router(Arc::new(Gate::new(url)), true, None).expect("a valid description")
-});
-
-static MERGE_CONTAINER: LazyLock<Router> = LazyLock::new(|| {
-    let spec: MergeSpec =
-        serde_json::from_str(r#"{"concat":{"pointer":"/hits"}}"#).expect("a valid merger");
-    merge_router(spec.merger().expect("a built-in merger"), 1 << 20).expect("a valid description")
 });
 
 static AUTHORITY: LazyLock<CertificateAuthority> = LazyLock::new(|| {
@@ -517,39 +477,6 @@ pub(super) fn select(input: &[u8], count: usize) -> (usize, &[u8]) {
     (usize::from(*at) % count, data)
 }
 
-fn fanouts(input: &[u8]) -> String {
-    let text = String::from_utf8_lossy(input);
-    let results = [false, true].map(|toml| {
-        let fanouts = fanouts_file::parse(&text, toml);
-        outcome(fanouts.map(|fanouts| fanouts.len()))
-    });
-    results.join(" ")
-}
-
-fn answers(input: &[u8]) -> String {
-    let specs = [
-        r#"{"concat":{"pointer":"/hits"}}"#,
-        r#"{"sum":{"pointer":"/value"}}"#,
-        r#"{"group_by":{"pointer":"/facets"}}"#,
-        r#"{"top_k":{"pointer":"/hits","score":"/score","key":"/id","k":2}}"#,
-        r#"{"json":{}}"#,
-        r#""majority""#,
-    ];
-    let results = specs.map(|spec| {
-        let spec: MergeSpec = serde_json::from_str(spec).expect("a valid merger");
-        let mut merging = spec.merger().expect("a built-in merger").init(1 << 20);
-        let answer = |index, nested| {
-            let mut answer = ShardAnswer::new(index, input.to_vec());
-            answer.nested = nested;
-            answer
-        };
-        let results =
-            [false, true].map(|nested| outcome(merging.push(answer(u32::from(nested), nested))));
-        results.concat()
-    });
-    results.join(" ")
-}
-
 fn certificates(input: &[u8]) -> String {
     let text = String::from_utf8_lossy(input);
     let issued = AUTHORITY.issued();
@@ -579,31 +506,4 @@ fn prefix(input: &[u8]) -> String {
         "{path}"
     );
     path.matches('/').count().min(1).to_string()
-}
-
-/// Reads the response of a gate to a tied call. An input is its body.
-fn tied_response(input: &[u8]) -> String {
-    let outer = Reply {
-        status: http::StatusCode::OK,
-        headers: HeaderMap::new(),
-        body: Bytes::copy_from_slice(input),
-        trailers: None,
-        reserved: ReservedBytes::default(),
-    };
-    let inner = read_tied_response(outer, 1 << 10);
-    format!("{:?}", inner.map(|it| (it.status, it.trailers.is_some())))
-}
-
-/// Reads the response of a leaf. An input has the gRPC status, its message, and the body on separate lines.
-fn grpc_response(input: &[u8]) -> String {
-    let mut lines = input.splitn(3, |byte| *byte == b'\n');
-    let mut headers = HeaderMap::new();
-    headers.insert("content-type", HeaderValue::from_static("application/grpc"));
-    for name in ["grpc-status", "grpc-message"] {
-        if let Ok(value) = HeaderValue::from_bytes(lines.next().unwrap_or_default()) {
-            headers.insert(name, value);
-        }
-    }
-    let body = Bytes::copy_from_slice(lines.next().unwrap_or_default());
-    read_grpc_response(&headers, &body).map(outcome).join(" ")
 }
