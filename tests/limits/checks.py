@@ -2,11 +2,14 @@
 
 import itertools
 import json
+import struct
 from collections.abc import Callable, Mapping
 
 from node import MIB, Node
+from support import run
 
 INVALID, LARGE, QUOTA = "invalid_argument", "too_large", "over_quota"
+OUT_OF_RANGE = "grpc-status: 11"
 # Far more than a busy host needs, and far less than quadratic work on a large body takes.
 REFUSAL_SECONDS_MAX = 3
 
@@ -52,6 +55,18 @@ class Checks:
         size = limit
         while len(json.dumps(request := make(size := size * 3), default=bytes.hex)) < 16 * MIB:
             self.expect(f"{subject} at {size}", request, code, INVALID, LARGE, "414", "431")
+
+    def message(self, method: str, limit: int) -> None:
+        """Checks the limit of a gRPC message, which must be refused because of its header alone."""
+        self.count += 1
+        header = self.node.dir / "header"
+        curl = ["curl", "--silent", "--include", "--http2-prior-knowledge", "--max-time", REFUSAL_SECONDS_MAX]
+        curl += ["--noproxy", "*", "--header", "Content-Type: application/grpc", "--data-binary", f"@{header}"]
+        for size in (limit, limit + 1, 2**32 - 1):
+            header.write_bytes(struct.pack(">BI", 0, size))
+            response = run(*curl, f"{self.node.url}/{method}")
+            if (OUT_OF_RANGE in response) != (size > limit):
+                self.failures.append(f"{method} at {size}: {response}")
 
     def fill(self, subject: str, limit: int, make: Make) -> None:
         """Checks the limit of a collection, to which each request adds one."""

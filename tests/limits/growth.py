@@ -19,7 +19,7 @@ T = TypeVar("T")
 FACTOR = 10
 GROWTH_MAX = 2 * FACTOR
 # Smaller amounts are mostly the noise of the clock and of the allocator, so a growth is counted from these.
-FLOOR = Usage(0.1, 8 * MIB)
+FLOOR = Usage(0.1, 4 * MIB)
 PAGE = 1_000
 HOUR_MS = 3_600_000
 
@@ -76,10 +76,11 @@ def workers(node: Node, count: int) -> None:
 
 def schedules(node: Node, count: int) -> None:
     """All of them are due in the same second."""
-    due = datetime.now(UTC) + timedelta(seconds=2 + count / 500)
+    due = datetime.now(UTC) + timedelta(seconds=2 + count / 200)
     schedule = {"cron": due.strftime("%S %M %H * * *"), "queue": "q", "job": {"payload": 1}}
     for number in range(count):
         node.api(f"PUT /v1/schedules/s{number}", schedule)
+    assert datetime.now(UTC) < due - timedelta(seconds=1), "the host is too busy to set the schedules in time"
     observe(node, "/v1/schedules", count)
     work(node, "q", count)
 
@@ -140,7 +141,8 @@ def elections(node: Node, count: int) -> None:
     observe(node, "/v1/elections", count)
     for session in sessions[::2]:
         node.api(f"DELETE /v1/sessions/{session}")
-    until("the others lead", lambda: node.api(f"GET /v1/elections/e{count - 1}")["leader"])
+    last = f"GET /v1/elections/e{count - 1}"
+    until("the others lead", lambda: (node.api(last)["leader"] or {}).get("candidate") == "b")
 
 
 def leaves(node: Node, count: int) -> None:

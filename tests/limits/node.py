@@ -67,6 +67,13 @@ class Node(Server):
         until(f"the {pattern} is ready", self.is_ready)
         self.connection = stack.enter_context(closing(http.client.HTTPConnection(self.address, timeout=TIMEOUT)))
 
+    def restart(self, role: str, *options: str) -> None:
+        """Starts the node again with another subcommand than `serve`."""
+        self.connection.close()
+        self.stop()
+        self.process = spawn(self.stack, [*self.capped, role, *self.arguments[1:], *options], self.log, self.env)
+        until(f"the {role} is ready", self.is_ready)
+
     def usage(self) -> Usage:
         return Usage.of(self.process.pid)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""refusals.py QUORATE [GROUP…]: checks the limits of docs/limits.md that a REST request, a command or a leaf can exceed, on nodes with capped memory.
+"""refusals.py QUORATE [GROUP…]: checks the limits of docs/limits.md that a request, a command or a leaf can exceed, on nodes with capped memory.
 
 A request at a limit is accepted. One just beyond it gets the documented error, and larger ones get an error until they exceed
 the limit on a body. A collection is filled until it is full. No refusal may take long.
@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from checks import INVALID, LARGE, Checks, Request
+from checks import INVALID, LARGE, QUOTA, Checks, Request
 from node import MIB, Leaf, Node
 
 KIB = 1 << 10
@@ -50,6 +50,7 @@ def requests(checks: Checks) -> None:
         return "POST /v1/queues/q/jobs", b'{"payload":1}'.ljust(count)
 
     size("body", 4 * MIB, LARGE, padded)
+    checks.message("quorate.queue.v1.Queues/Enqueue", 4 * MIB)
     # The client adds four headers.
     size("headers", 100 - 4, "431", lambda it: with_headers(dict.fromkeys(names(it), "v")))
     checks.expect("size of the headers", with_headers({"X": "v" * 16 * KIB}), "431")
@@ -94,6 +95,10 @@ def requests(checks: Checks) -> None:
     batch = node.api("POST /v1/batches", {"queue": "q"})["id"]
     number("jobs of a batch", 1_000_000, lambda it: job(batch=batch, index=it - 1))
 
+
+def pipelines(checks: Checks) -> None:
+    node, size, number = checks.node, checks.size, checks.number
+
     def chain(count: int) -> Request:
         return pipeline({"name": "n0"}, *({"name": b, "from": [a]} for a, b in itertools.pairwise(names(count))))
 
@@ -103,12 +108,26 @@ def requests(checks: Checks) -> None:
         maps = [{"name": name, "from": ["first"]} for name in names(32)]
         return pipeline({"name": "first", "kind": "copier"}, *maps, *joins)
 
-    checks.count += 1
+    def resume(count: int) -> Request:
+        """Each job counts twice: it is cancelled, and its item gets a new one."""
+        run = "/v1/pipelines/p/runs/" + node.api("POST /v1/pipelines/p/runs", {"items": [], "open": True})["id"]
+        for first in range(0, count, 1_000):
+            node.api(f"POST {run}/items", {"first": first, "items": [{"payload": 1}] * min(1_000, count - first)})
+        return f"POST {run}/resume", {"from": "n0"}
+
+    after = {"name": "b", "from": ["a"]}
+    number("shards", 256, lambda it: pipeline({"name": "a", "kind": "sharder", "shards": it}, after))
+    number("group", 1_000, lambda it: pipeline({"name": "a"}, {**after, "kind": "reduce", "group": it}))
+    checks.count += 3
+    for kib, code in (63, "accepted"), (64, LARGE), (3_000, LARGE):
+        checks.expect(f"definition at {kib} KiB", pipeline({"name": "a", "command": ["x" * KIB] * kib}), code)
     checks.expect("links at 128", linked(128), "accepted")
     checks.expect("links at 129", linked(129), INVALID)
     size("stages", 64, INVALID, chain)
     size("items", 1_000, INVALID, lambda it: ("POST /v1/pipelines/p/runs", {"items": [{"payload": 1}] * it}))
     size("item", 512 * KIB, LARGE, lambda it: ("POST /v1/pipelines/p/runs", {"items": [{"payload": "x" * (it - 2)}]}))
+    checks.expect("resume at 10000", resume(10_000), "accepted")
+    checks.expect("resume at 10001", resume(10_001), LARGE)
 
 
 def queue_collections(checks: Checks) -> None:
@@ -163,6 +182,7 @@ def elections(checks: Checks) -> None:
         return f"PUT /v1/elections/{election}/candidates/{candidate}", {"session": of, **fields}
 
     one, *others = (checks.node.api(*session())["session"] for _ in range(22))
+    checks.message("quorate.election.v1.Elections/OpenSession", 256 * KIB)
     checks.number("session", HOUR_MS, session)
     checks.number("lock delay", HOUR_MS, lambda it: ("PUT /v1/elections/e", {"lock_delay_ms": it}))
     checks.number("drain", HOUR_MS, lambda it: ("PUT /v1/elections/e", {"drain_ms": it}))
@@ -193,6 +213,7 @@ def fanouts(checks: Checks) -> None:
         return "POST /v1/fanouts/f/query", body, {f"Quorate-{name}": value for name, value in headers.items()}
 
     size, number = checks.size, checks.number
+    checks.message("quorate.scatter.v1.Scatter/Query", 64 * MIB)
     size("shards", 4_096, INVALID, lambda it: fanout(shards=[{"id": name, "replicas": [url]} for name in names(it)]))
     number("numbered shards", 4_096, lambda it: fanout(shards={"count": it, "replicas": [url + "/${shard}"]}))
     size(
@@ -211,18 +232,30 @@ def fanouts(checks: Checks) -> None:
     checks.expect("response of a leaf", query(), failed)
     if "too_large" not in checks.detail:
         checks.failures.append(f"response of a leaf: {checks.detail}")
+    checks.count += 1
+    node.api(*fanout(shards={"count": 64, "replicas": [node.leaves(EndlessLeaf) + "/${shard}"]}, timeout_ms=60_000))
+    checks.expect("responses of a process", query(), QUOTA)
     checks.fill("fan-outs", 1_000 - 1, lambda it: fanout(f"f{it}"))
+
+
+def gate(checks: Checks) -> None:
+    node = checks.node
+    node.restart("sidecar", "--upstream", node.leaves(EndlessLeaf))
+    checks.count += 1
+    checks.expect("response through a gate", ("POST /", b""), LARGE)
 
 
 # Each group with its pattern and the memory of its node.
 GROUPS = [
     (requests, "work-queue", 256 * MIB),
+    (pipelines, "work-queue", 256 * MIB),
     (commands, "work-queue", 256 * MIB),
     (large_jobs, "work-queue", 256 * MIB),
     (large_joins, "work-queue", 256 * MIB),
     (queue_collections, "work-queue", 1024 * MIB),
     (elections, "leader-election", 1024 * MIB),
     (fanouts, "scatter-gather", 256 * MIB),
+    (gate, "scatter-gather", 256 * MIB),
 ]
 
 

@@ -41,3 +41,43 @@ pub(crate) fn respond(content_type: Option<&str>, body: Bytes) -> Response {
     }
     response
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::merge::MergeSpec;
+    use crate::{LeafAnswer, leaf_fn};
+    use axum::body::Body;
+    use std::time::Duration;
+    use tower::ServiceExt as _;
+
+    fn routers() -> [axum::Router; 2] {
+        let leaf = leaf_fn(|_| async { Ok(LeafAnswer::json("1")) });
+        let merger = MergeSpec::sum("/value").unwrap().merger().unwrap();
+        [leaf_router(leaf), merge_router(merger, 1 << 20)].map(Result::unwrap)
+    }
+
+    async fn status(router: &axum::Router, body: Body) -> u16 {
+        let request = http::Request::post("/merge").body(body).unwrap();
+        let response = router.clone().oneshot(request).await.unwrap();
+        response.status().as_u16()
+    }
+
+    #[tokio::test]
+    async fn a_body_has_at_most_64_mib() {
+        for router in routers() {
+            assert_ne!(status(&router, vec![0; 64 << 20].into()).await, 413);
+            assert_eq!(status(&router, vec![0; (64 << 20) + 1].into()).await, 413);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_must_arrive_within_a_minute() {
+        for router in routers() {
+            let start = tokio::time::Instant::now();
+            let silent = futures::stream::pending::<std::io::Result<Bytes>>();
+            assert_eq!(status(&router, Body::from_stream(silent)).await, 504);
+            assert_eq!(start.elapsed(), Duration::from_secs(60));
+        }
+    }
+}

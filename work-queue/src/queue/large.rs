@@ -157,3 +157,21 @@ pub(super) fn store_error(error: BlobError) -> Error {
         _ => Error::new(Code::Internal, detail).outcome(Kind::Retryable),
     }
 }
+
+#[cfg(all(test, feature = "node"))]
+mod tests {
+    use crate::Queue;
+    use crate::blobs::Blobs;
+    use quorate_core::error::Code;
+
+    #[tokio::test]
+    async fn a_value_beyond_256_mib_is_refused_despite_a_blob_store() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::open(&format!("file://{}", dir.path().display())).unwrap();
+        let queue = Queue::in_memory().await.unwrap().blobs(blobs);
+        let stored = queue.store_result(vec![0; (256 << 20) + 1].into()).await;
+        let error = stored.unwrap_err();
+        assert_eq!(error.code, Code::TooLarge);
+        assert!(error.detail.contains("Blobs::store"), "{error}");
+    }
+}
