@@ -9,10 +9,11 @@ SOAK_CARGO := env -u CARGO_BUILD_TARGET RUSTFLAGS='--cfg tokio_unstable' CARGO_T
 SOAK_TEST := $(SOAK_CARGO) test --release --workspace --all-features
 SIMULATE := $(SOAK)/release/simulate --jobs $$(nproc)
 
+SOAK_FEATURES := soak-features-core soak-features-leader-election soak-features-work-queue
 SOAK_SIMULATIONS := soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
 SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
-SOAK_PARTS := soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools $(SOAK_SIMULATIONS) soak-shipped $(SOAK_PROCESSES) \
-    soak-units-build soak-tests-build soak-tests soak-films
+SOAK_PARTS := $(SOAK_FEATURES) soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools $(SOAK_SIMULATIONS) \
+    $(if $(BINARIES),,soak-shipped) $(SOAK_PROCESSES) soak-units-build soak-tests-build soak-tests soak-films
 .PHONY: $(SOAK_PARTS) soak-programs
 
 # The parts use real clocks or all processors, so they run one after the other.
@@ -22,6 +23,10 @@ soak: ## run everything with large counts, for several hours; tests/README.md na
 $(filter soak-%,$(SOAK_PARTS)): SHELL := tools/run-timed.sh
 $(filter soak-%,$(SOAK_PARTS)): .SHELLFLAGS = $@
 
+$(SOAK_FEATURES): soak-features-%:
+	tools/check-crates.py features quorate-$*
+
+# After the parts above, `features` compiles only the other crates.
 soak-crates: features package deny
 
 soak-parsers-build:
@@ -73,11 +78,13 @@ soak-other-faults:
 	$(SOAK_BIN)/chaos --pattern postgres --seed 7 --faults 200
 
 soak-containers:
-	CHECK_SIZES=1 BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images deploy/images/build
+	export BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images
+	deploy/images/build
 	$(SOAK_BIN)/e2e --only attacks
+	CHECK_SIZES=1 deploy/images/build
 
 soak-kubernetes:
-	tests/kube/cluster check || { echo 'not checked: the chart on a real Kubernetes' >&2; exit 0; }
+	[ -d /sys/fs/cgroup/memory ] || { echo 'not checked: the chart on a real Kubernetes, which needs cgroup v1' >&2; exit 0; }
 	$(MAKE) --no-print-directory kube-test BINARIES=$(SHIPPED)
 
 # These tests need the hooks for planted bugs and for the next machine level.

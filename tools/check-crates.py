@@ -44,7 +44,8 @@ WORKSPACE = json.loads(cargo("metadata", "--no-deps", "--format-version=1", keep
 PUBLISHED = {crate["name"]: crate for crate in WORKSPACE["packages"] if crate["publish"] != []}
 TARGET = Path(WORKSPACE["target_directory"])
 UNPACKED = TARGET / "crates" / "unpacked"
-os.environ.update(CARGO_TARGET_DIR=str(TARGET), CARGO_INCREMENTAL="0")
+# Without debug information, the new projects share compiled dependencies with this workspace.
+os.environ.update(CARGO_TARGET_DIR=str(TARGET), CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="false")
 
 
 def public_features(crate):
