@@ -299,7 +299,7 @@ fn known(pattern: Pattern) -> Vec<Known> {
 /// Seeds that detect the bugs for which a search from seed 1 takes long. They are tried first, so a seed that no longer
 /// detects its bug only costs time. The output then shows the seed to enter here.
 #[cfg(feature = "planted-bugs")]
-const DETECTING_SEEDS: [(Pattern, &str, u64); 26] = [
+const DETECTING_SEEDS: [(Pattern, &str, u64); 27] = [
     (Pattern::Queue, "CommandNotGated", 9),
     (Pattern::Queue, "CompactionNotSynced", 7),
     (Pattern::Queue, "DeadlineOrderIgnored", 16),
@@ -322,6 +322,7 @@ const DETECTING_SEEDS: [(Pattern, &str, u64); 26] = [
     (Pattern::Stores, "AckOfConflict", 62),
     (Pattern::Stores, "MissingRecordIsVacant", 68),
     (Pattern::Holders, "DelayedHeartbeatsIgnored", 118),
+    (Pattern::Holders, "HandlerOutlivesLease", 140),
     (Pattern::Holders, "LeftWhileReliedOn", 77),
     (Pattern::Holders, "TokenOfAnotherLeader", 293),
     (Pattern::Holders, "UnobservedEndIgnored", 49),

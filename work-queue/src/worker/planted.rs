@@ -7,5 +7,7 @@ quorate_core::planted_bugs! {
     {
         /// P4: a job starts although two heartbeats that omit its lease may still reach a new leader, which then ends the lease.
         DelayedHeartbeatsIgnored,
+        /// P4: a handler that ignores its cancellation is not dropped when its lease expires.
+        HandlerOutlivesLease,
     }
 }

@@ -48,9 +48,8 @@ impl Handler for Work {
         let payload = serde_json::from_slice(&lease.payload);
         host.has_seen(payload.expect("each payload is a number"), lease.job);
         let probe = context.clone();
-        let _believing = host.believe(host.number(), (Subject::Job(lease.job), token), move || {
-            probe.is_valid()
-        });
+        let (holder, held) = (host.number(), (Subject::Job(lease.job), token));
+        let _believing = host.believe(holder, held, move || probe.is_valid());
         let (end, is_obedient, reports) = (
             Instant::now() + host.work_time(),
             host.chance(700),
@@ -60,6 +59,8 @@ impl Handler for Work {
             if is_obedient && context.is_cancelled() {
                 return Settlement::Release;
             }
+            // The handler never asks whether its lease is valid, so the worker must drop it in time.
+            drop(host.believe(holder, held, || true));
             if reports {
                 context.progress(1.0, 2.0, "steps", "");
             }

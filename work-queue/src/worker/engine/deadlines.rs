@@ -2,6 +2,7 @@
 
 use super::super::context::StopReason;
 use super::super::held_lease::Phase;
+use super::super::planted::{self, Bug};
 use super::super::running::EXIT_DELAY_MAX;
 use super::{CLOCK_CHECK_MAX, Engine, SETTLE_AT_SHUTDOWN_MAX};
 use crate::machine::{LeaseId, Settlement};
@@ -33,7 +34,9 @@ impl Engine {
                         next = next.min(held.next_due(grace));
                         continue;
                     }
-                    held.handler = None;
+                    if !planted::is_active(Bug::HandlerOutlivesLease) {
+                        held.handler = None;
+                    }
                     // The task is aborted, but its work may continue, so the lease is still renewed for `blocked_max`. After
                     // that, the lease is removed as soon as its last renewal has expired.
                     if now >= drop_at + self.worker.blocked_max {

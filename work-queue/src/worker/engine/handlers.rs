@@ -2,6 +2,7 @@
 
 use super::super::Handler;
 use super::super::context::Context;
+use super::super::planted::{self, Bug};
 use super::super::running::RunningJob;
 use crate::machine::{Failure, Lease, Settlement};
 use futures::FutureExt as _;
@@ -56,7 +57,7 @@ impl HandlerStart {
             let shared = Arc::clone(&context.shared);
             let mut work = crate::messaging::process(&*handler, *lease, context);
             let work = std::future::poll_fn(move |task| {
-                if shared.stop_if_expired() {
+                if !planted::is_active(Bug::HandlerOutlivesLease) && shared.stop_if_expired() {
                     return Poll::Ready(Settlement::Release);
                 }
                 work.poll_unpin(task)
