@@ -142,7 +142,7 @@ def elections(node: Node, count: int) -> None:
     for session in sessions[::2]:
         node.api(f"DELETE /v1/sessions/{session}")
     last = f"GET /v1/elections/e{count - 1}"
-    until("the others lead", lambda: (node.api(last)["leader"] or {}).get("candidate") == "b")
+    until("the others lead", lambda: (node.api(last)["leader"] or {}).get("id") == "b")
 
 
 def leaves(node: Node, count: int) -> None:
