@@ -232,10 +232,17 @@ def fanouts(checks: Checks) -> None:
     checks.expect("response of a leaf", query(), failed)
     if "too_large" not in checks.detail:
         checks.failures.append(f"response of a leaf: {checks.detail}")
-    checks.count += 1
-    node.api(*fanout(shards={"count": 64, "replicas": [node.leaves(EndlessLeaf) + "/${shard}"]}, timeout_ms=60_000))
-    checks.expect("responses of a process", query(), QUOTA)
     checks.fill("fan-outs", 1_000 - 1, lambda it: fanout(f"f{it}"))
+
+
+def responses(checks: Checks) -> None:
+    """The root has the memory that the chart gives it, and only that limits the query."""
+    node = checks.node
+    shards = {"count": 64, "replicas": [node.leaves(EndlessLeaf) + "/${shard}"]}
+    limits = {"request_bytes": 1024 * MIB}
+    node.api("PUT /v1/fanouts/f", {"shards": shards, "merge": "concat", "limits": limits, "timeout_ms": 60_000})
+    checks.count += 1
+    checks.expect("responses of a process", ("POST /v1/fanouts/f/query", b""), QUOTA)
 
 
 def gate(checks: Checks) -> None:
@@ -255,6 +262,7 @@ GROUPS = [
     (queue_collections, "work-queue", 1024 * MIB),
     (elections, "leader-election", 1024 * MIB),
     (fanouts, "scatter-gather", 256 * MIB),
+    (responses, "scatter-gather", 512 * MIB),
     (gate, "scatter-gather", 256 * MIB),
 ]
 

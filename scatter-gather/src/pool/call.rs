@@ -245,27 +245,27 @@ struct BodyBuffer {
 /// The largest allocation before the bytes arrive, so that an incorrect `Content-Length` takes little memory.
 const FIRST_CAPACITY_MAX: usize = 2 << 20;
 
-/// A longer body of unknown length is kept in blocks. A buffer that doubles would need three times the memory that is counted.
-const BLOCK_BYTES: usize = 1 << 20;
+/// A long body is kept in blocks of this size. A buffer that doubles would need three times the memory that is counted.
+const BLOCK_BYTES: usize = 64 << 10;
 
 impl BodyBuffer {
-    /// Appends a frame. The capacity doubles up to the announced length, or else up to a block.
-    fn append(&mut self, data: &[u8]) {
-        let needed = self.bytes.len() + data.len();
-        let is_full = needed > self.bytes.capacity();
-        if is_full && self.announced.is_none() && needed > BLOCK_BYTES {
-            let next = Vec::with_capacity(BLOCK_BYTES.max(data.len()));
-            self.blocks.push(std::mem::replace(&mut self.bytes, next));
-        } else if is_full {
-            let double = 2 * self.bytes.capacity();
-            let capacity = match self.announced.filter(|announced| *announced >= needed) {
-                Some(announced) => double.max(FIRST_CAPACITY_MAX).min(announced),
-                None => double,
-            };
-            self.bytes
-                .reserve_exact(capacity.max(needed) - self.bytes.len());
+    /// Appends a frame.
+    fn append(&mut self, mut data: &[u8]) {
+        let announced = self.announced.filter(|it| *it <= FIRST_CAPACITY_MAX);
+        if let (Some(announced), 0) = (announced, self.bytes.capacity()) {
+            self.bytes.reserve_exact(announced);
         }
-        self.bytes.extend_from_slice(data);
+        loop {
+            let room = self.bytes.capacity().max(BLOCK_BYTES) - self.bytes.len();
+            let (fitting, rest) = data.split_at(room.min(data.len()));
+            self.bytes.extend_from_slice(fitting);
+            if rest.is_empty() {
+                return;
+            }
+            let full = std::mem::replace(&mut self.bytes, Vec::with_capacity(BLOCK_BYTES));
+            self.blocks.push(full);
+            data = rest;
+        }
     }
 
     fn finish(mut self) -> Vec<u8> {
@@ -294,11 +294,16 @@ mod tests {
     }
 
     #[test]
-    fn a_long_body_of_unknown_length_takes_little_more_than_its_bytes() {
-        let mut whole = BodyBuffer::default();
-        (0..1_025).for_each(|_| whole.append(&[7; 16_000]));
-        let blocks: usize = whole.blocks.iter().map(Vec::capacity).sum();
-        assert!(blocks + whole.bytes.capacity() < 18_000_000);
+    fn an_incomplete_body_takes_little_more_than_its_bytes() {
+        for announced in [None, Some(16 << 20)] {
+            let mut whole = BodyBuffer {
+                announced,
+                ..BodyBuffer::default()
+            };
+            (0..135).for_each(|_| whole.append(&[7; 16_000]));
+            let blocks: usize = whole.blocks.iter().map(Vec::capacity).sum();
+            assert!(blocks + whole.bytes.capacity() < 145 * 16_000);
+        }
     }
 
     /// A body takes the announced memory, at most twice its length otherwise, and a false length does no harm.
