@@ -12,8 +12,8 @@ SIMULATE := $(SOAK)/release/simulate --jobs $$(nproc)
 SOAK_FEATURES := soak-features-core soak-features-leader-election soak-features-work-queue
 SOAK_SIMULATIONS := soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
 SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
-SOAK_PARTS := $(SOAK_FEATURES) soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools $(SOAK_SIMULATIONS) \
-    $(if $(BINARIES),,soak-shipped) $(SOAK_PROCESSES) soak-units-build soak-tests-build soak-tests soak-films
+SOAK_PARTS := $(SOAK_FEATURES) soak-other-features soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools \
+    $(SOAK_SIMULATIONS) $(if $(BINARIES),,soak-shipped) $(SOAK_PROCESSES) soak-units-build soak-tests-build soak-tests soak-films
 .PHONY: $(SOAK_PARTS) soak-programs
 
 # The parts use real clocks or all processors, so they run one after the other.
@@ -26,8 +26,10 @@ $(filter soak-%,$(SOAK_PARTS)): .SHELLFLAGS = $@
 $(SOAK_FEATURES): soak-features-%:
 	tools/check-crates.py features quorate-$*
 
-# After the parts above, `features` compiles only the other crates.
-soak-crates: features package deny
+soak-other-features:
+	tools/check-crates.py features quorate-store-postgres quorate-scatter-gather quorate
+
+soak-crates: package deny
 
 soak-parsers-build:
 	tests/coverage/run 0

@@ -20,6 +20,7 @@ jobs:
       matrix:
         # The parts of one job share a build.
         target:
+          - features
           - soak-crates upgrade-test
           - soak-parsers
           - soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
