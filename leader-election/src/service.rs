@@ -55,6 +55,7 @@ impl Observed {
     }
 
     /// Returns its approximate memory in bytes.
+    #[cfg(feature = "client")]
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::State(view) => view.bytes(),

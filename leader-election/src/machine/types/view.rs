@@ -222,10 +222,12 @@ pub struct ElectionView {
 }
 
 /// The approximate memory of a change or a candidate in addition to its metadata, with the longest names.
+#[cfg(any(feature = "client", feature = "node"))]
 const ITEM_BYTES: usize = 256;
 
 impl ElectionView {
     /// Returns its approximate memory in bytes.
+    #[cfg(any(feature = "client", feature = "node"))]
     pub(crate) fn bytes(&self) -> usize {
         let candidates = self.candidates.iter();
         candidates.fold(ITEM_BYTES, |sum, it| sum + ITEM_BYTES + it.metadata.len())
@@ -234,6 +236,7 @@ impl ElectionView {
 
 impl Change {
     /// Returns its approximate memory in bytes.
+    #[cfg(any(feature = "client", feature = "node"))]
     pub(crate) fn bytes(&self) -> usize {
         let metadata = self.leader.as_ref().map_or(0, |it| it.metadata.len());
         2 * ITEM_BYTES + metadata + self.operator.as_ref().map_or(0, |it| it.reason.len())
