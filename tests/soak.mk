@@ -4,15 +4,15 @@ SOAK := $(abspath $(TARGET))/soak
 SHIPPED := $(abspath $(or $(BINARIES),$(TARGET)/dist-build/cargo/x86_64-unknown-linux-gnu/dist))
 # The shipped programs and the test programs. The latter start the `quorate` next to them.
 SOAK_BIN := $(SOAK)/bin
-# With this flag, a seed reproduces a simulation of the holders.
-SOAK_CARGO := env -u CARGO_BUILD_TARGET RUSTFLAGS='--cfg tokio_unstable' CARGO_TARGET_DIR=$(SOAK) $(CARGO)
+# With `tokio_unstable`, a seed reproduces a simulation of the holders.
+SOAK_CARGO := env -u CARGO_BUILD_TARGET RUSTFLAGS='--cfg tokio_unstable -C overflow-checks' CARGO_TARGET_DIR=$(SOAK) $(CARGO)
 SOAK_TEST := $(SOAK_CARGO) test --release --workspace --all-features
 SIMULATE := $(SOAK)/release/simulate --jobs $$(nproc)
 
-SOAK_FEATURES := soak-features-core soak-features-leader-election soak-features-work-queue
+SOAK_FEATURES := $(addprefix soak-features-,$(shell seq 12))
 SOAK_SIMULATIONS := soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
 SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
-SOAK_PARTS := $(SOAK_FEATURES) soak-other-features soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools \
+SOAK_PARTS := $(SOAK_FEATURES) soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools \
     $(SOAK_SIMULATIONS) $(if $(BINARIES),,soak-shipped) $(SOAK_PROCESSES) soak-units-build soak-tests-build soak-tests soak-films
 .PHONY: $(SOAK_PARTS) soak-programs
 
@@ -24,10 +24,7 @@ $(filter soak-%,$(SOAK_PARTS)): SHELL := tools/run-timed.sh
 $(filter soak-%,$(SOAK_PARTS)): .SHELLFLAGS = $@
 
 $(SOAK_FEATURES): soak-features-%:
-	tools/check-crates.py features quorate-$*
-
-soak-other-features:
-	tools/check-crates.py features quorate-store-postgres quorate-scatter-gather quorate
+	FEATURES_PART=$*/$(words $(SOAK_FEATURES)) tools/check-crates.py features
 
 soak-crates: package deny
 

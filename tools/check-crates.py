@@ -3,7 +3,7 @@
 
 usage: check-crates.py STEP [CRATE...]
 
-  features   compiles each combination of features
+  features   compiles each combination of features; with FEATURES_PART=2/12, the second twelfth of them
   archives   runs `cargo package` without compiling, and checks the content and the metadata
   contents   compiles the crates from the archives, and builds their documentation as docs.rs does
   readmes    runs the programs of each README in a new project, with its Cargo lines and the archives
@@ -37,6 +37,8 @@ def cargo(*args, cwd=ROOT, timeout=None, keep_going=True):
         failures.append(f"failed in {cwd}: {' '.join(command)}")
         if not keep_going:
             sys.exit(failures[-1])
+        # An interrupted run never prints the list at the end.
+        print(failures[-1], flush=True)
     return done.stdout
 
 
@@ -107,15 +109,27 @@ def examples(name: str) -> tuple[str, list[tuple[str, str]]]:
     return lines, programs
 
 
+def selected_part(count: int) -> slice:
+    """Returns the part of so many items that FEATURES_PART selects. Neighbors stay together, because they share compiled dependencies."""
+    match = re.fullmatch(r"(\d+)/(\d+)", os.environ.get("FEATURES_PART") or "1/1")
+    part, parts = map(int, match.groups()) if match else (0, 0)
+    if not 1 <= part <= parts:
+        sys.exit("FEATURES_PART is invalid; set it to a value such as 2/12, for the second of twelve parts")
+    return slice(count * (part - 1) // parts, count * part // parts)
+
+
 def features(crates):
+    combinations = []
     for crate in crates:
         public = sorted(public_features(crate))
         for count in range(len(public) + 1 if public else 0):
             for chosen in itertools.combinations(public, count):
                 # Any other combination is equivalent to one of these.
                 if implied(crate, chosen) == set(chosen):
-                    print(f"{crate['name']}: {' '.join(chosen) or 'no feature'}", flush=True)
-                    cargo("check", "-p", crate["name"], "--no-default-features", "--features", ",".join(chosen))
+                    combinations.append((len(combinations) + 1, crate["name"], chosen))
+    for number, name, chosen in combinations[selected_part(len(combinations))]:
+        print(f"{number} of {len(combinations)}, {name}: {' '.join(chosen) or 'no feature'}", flush=True)
+        cargo("check", "-p", name, "--no-default-features", "--features", ",".join(chosen))
 
 
 def archives(_=None):
