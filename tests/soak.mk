@@ -8,10 +8,11 @@ SOAK_BIN := $(SOAK)/bin
 SOAK_CARGO := env -u CARGO_BUILD_TARGET RUSTFLAGS='--cfg tokio_unstable -C overflow-checks' CARGO_TARGET_DIR=$(SOAK) $(CARGO)
 SOAK_TEST := $(SOAK_CARGO) test --release --workspace --all-features
 SIMULATE := $(SOAK)/release/simulate --jobs $$(nproc)
+SHIPPED_IMAGES := BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images deploy/images/build
 
 SOAK_FEATURES := $(addprefix soak-features-,$(shell seq 12))
 SOAK_SIMULATIONS := soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
-SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
+SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-sizes soak-kubernetes
 SOAK_PARTS := $(SOAK_FEATURES) soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools \
     $(SOAK_SIMULATIONS) $(if $(BINARIES),,soak-shipped) $(SOAK_PROCESSES) soak-units-build soak-tests-build soak-tests soak-films
 .PHONY: $(SOAK_PARTS) soak-programs
@@ -77,10 +78,11 @@ soak-other-faults:
 	$(SOAK_BIN)/chaos --pattern postgres --seed 7 --faults 200
 
 soak-containers:
-	export BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images
-	deploy/images/build
+	$(SHIPPED_IMAGES)
 	$(SOAK_BIN)/e2e --only attacks
-	CHECK_SIZES=1 deploy/images/build
+
+soak-sizes:
+	CHECK_SIZES=1 $(SHIPPED_IMAGES)
 
 soak-kubernetes:
 	[ -d /sys/fs/cgroup/memory ] || { echo 'not checked: the chart on a real Kubernetes, which needs cgroup v1' >&2; exit 0; }

@@ -24,7 +24,7 @@ jobs:
           - soak-crates upgrade-test
           - soak-parsers
           - soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
-          - soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
+          - soak-limits soak-queue-faults soak-other-faults soak-containers soak-sizes soak-kubernetes
           - soak-tests soak-films
           - deny ADVISORIES=required
     steps:

@@ -1,8 +1,8 @@
 """Writes archives whose bytes depend only on their content and on the time of the commit."""
 
-import gzip
 import io
 import os
+import subprocess
 import tarfile
 import time
 import zipfile
@@ -31,7 +31,7 @@ def tree(directory: Path, prefix: str) -> dict[str, File]:
 
 
 def compressed(content: bytes) -> bytes:
-    return gzip.compress(content, compresslevel=6, mtime=0)
+    return subprocess.check_output([Path(__file__).parents[1] / "images/compress"], input=content)
 
 
 def tar(files: Mapping[str, File]) -> bytes:
