@@ -3,7 +3,7 @@
 
 use crate::blobs::bucket::{Bucket, Fault, SECRET, TOKEN};
 use crate::support::{Dev, TIMEOUT, command, free_address, text};
-use quorate_bench::{Server, clean_command, temp_dir};
+use quorate_harness::{Server, clean_command, temp_dir};
 use quorate_core::runtime::healthcheck;
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Tests `quorate run`, which runs an application with its sidecar.
 
 use crate::support::{Dev, TIMEOUT, free_address, quorate, text, until};
-use quorate_bench::free_ports;
+use quorate_harness::free_ports;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Command, Stdio};
@@ -111,7 +111,7 @@ fn a_leaf_runs_behind_its_gate() {
     let address = |port: u16| format!("127.0.0.1:{port}");
     let (listen, ops) = (address(ports[0]), address(ports[1]));
     let upstream = format!("http://{}", address(ports[2]));
-    let dir = quorate_bench::temp_dir(None, "quorate-leaf-").unwrap();
+    let dir = quorate_harness::temp_dir(None, "quorate-leaf-").unwrap();
     let script = r#"test -z "$QUORATE_SERVERS" || exit 9
         "$Q" serve scatter-gather --listen "$LEAF" --ops-listen "$LEAF_OPS" >/dev/null 2>&1 & leaf=$!
         until [ -e "$DIR/stop" ]; do sleep 0.05; done

@@ -1,7 +1,7 @@
 //! Starts a real server on data directories that another program has changed.
 
 use crate::support::{Dev, TIMEOUT, free_address, poll, quorate, run, text};
-use quorate_bench::{Server, clean_command, free_ports};
+use quorate_harness::{Server, clean_command, free_ports};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 //! if a process is paused or killed.
 
 use crate::support::{Dev, TIMEOUT, expect_exit, quorate, text, wait_for};
-use quorate_bench::clean_command;
+use quorate_harness::clean_command;
 use quorate_core::clock;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};

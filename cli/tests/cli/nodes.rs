@@ -1,7 +1,7 @@
 //! Runs the nodes of a cluster as real processes.
 
 use crate::support::{TIMEOUT, command, expect_exit, poll, quorate};
-use quorate_bench::{Server, clean_command, free_ports};
+use quorate_harness::{Server, clean_command, free_ports};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

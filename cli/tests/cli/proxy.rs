@@ -2,7 +2,7 @@
 
 use crate::adapters::{need, read};
 use crate::support::{Dev, TIMEOUT, free_address, quorate, send, text, until};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;

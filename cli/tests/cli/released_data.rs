@@ -6,7 +6,7 @@
 
 use crate::nodes::Nodes;
 use crate::support::{command, expect_exit, send, text, wait_for};
-use quorate_bench::Server;
+use quorate_harness::Server;
 use quorate_core::node::backup;
 use quorate_core::types::NodeId;
 use quorate_leader_election::Election;

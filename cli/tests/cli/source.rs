@@ -1,7 +1,7 @@
 //! `quorate source` with an application that the test controls.
 
 use crate::support::{Dev, TIMEOUT, free_address, quorate, until};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use quorate_core::runtime::healthcheck;
 use serde_json::{Value, json};
 use std::collections::HashMap;

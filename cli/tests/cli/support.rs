@@ -1,6 +1,6 @@
 //! Runs the real binary with a real `quorate dev`.
 
-use quorate_bench::{Server, clean_command, free_ports, temp_dir};
+use quorate_harness::{Server, clean_command, free_ports, temp_dir};
 use quorate_core::runtime::healthcheck;
 use serde_json::Value;
 use std::io::{Read as _, Write as _};

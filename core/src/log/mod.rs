@@ -5,7 +5,7 @@
 //!
 //! [`Log`] uses a small [`Disk`] interface. [`RealDisk`] is a directory of the file system, and [`MemDisk`] is a
 //! directory in memory. The tests and the simulator use a simulated disk that loses, tears, reorders and corrupts
-//! unsynced writes, fills up and fails (`core/tests/disk`), so that they run the same log code as production.
+//! unsynced writes, fills up and fails (`core/src/log/sim`), so that they run the same log code as production.
 //!
 //! - `disk`, `real`, `memory`: the file system and its implementations
 //! - `frame`: the format of all files; `record`: the contents of the log's frames

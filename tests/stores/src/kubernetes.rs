@@ -72,7 +72,7 @@ impl Kubernetes {
     }
 
     async fn create(programs: PathBuf) -> Result<Self> {
-        let ports = quorate_bench::free_ports(3)?;
+        let ports = quorate_harness::free_ports(3)?;
         let mut this = Self {
             api_server: None,
             etcd: None,

@@ -262,7 +262,7 @@ async fn a_wrong_request_says_what_to_do_and_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_embedded_replica_is_replaced_by_one_that_knows_only_its_address() {
     let dir = tempfile::tempdir().unwrap();
-    let ports = quorate_bench::free_ports(2).unwrap();
+    let ports = quorate_harness::free_ports(2).unwrap();
     let peers = [1, 2].map(|id| (id, format!("127.0.0.1:{}", ports[id as usize - 1])));
     let config = |id: u64| {
         NodeConfig::cluster(

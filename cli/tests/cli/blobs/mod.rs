@@ -9,7 +9,7 @@ mod s3;
 mod stand_ins;
 
 use crate::support::{Dev, TIMEOUT, poll, quorate, send};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use serde_json::Value;
 
 /// The size of a file with three parts.

@@ -211,7 +211,7 @@ fn work_pauses_while_the_store_is_down() {
     assert!(site.http("PUT /v1/queues/q", settings).0 < 300);
     site.env.push(("AWS_MAX_ATTEMPTS", "2".into()));
     let script = r#"echo x >> "$0/runs"; echo out > "$WORK_OUTPUT_DIR/out""#;
-    let is_down = |worker: &quorate_bench::Server| worker.log_tail().contains("work pauses");
+    let is_down = |worker: &quorate_harness::Server| worker.log_tail().contains("work pauses");
 
     bucket.inject(|_| Fault::Refuse);
     let first = site.submit(&["q", "1"]);

@@ -1,7 +1,7 @@
 //! Tests `quorate cluster status` and `quorate cluster certs`.
 
 use crate::support::{Dev, free_address, quorate, run, text};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use serde_json::json;
 use std::time::{Duration, Instant};
 

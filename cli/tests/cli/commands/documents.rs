@@ -2,7 +2,7 @@
 
 use crate::nodes::Nodes;
 use crate::support::{Dev, TIMEOUT, command, free_address, poll, quorate, text, wait_for};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

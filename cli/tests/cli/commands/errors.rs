@@ -1,7 +1,7 @@
 //! Tests the exit codes and the messages for invalid arguments, settings and installations.
 
 use crate::support::{quorate, run, text};
-use quorate_bench::clean_command;
+use quorate_harness::clean_command;
 
 #[test]
 fn every_failure_has_an_exit_code_and_a_remedy() {

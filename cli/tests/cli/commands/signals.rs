@@ -1,7 +1,7 @@
 //! Tests signals that reach a worker, the supervisor of its command, and the command, in any order.
 
 use crate::support::{Dev, until, wait_for};
-use quorate_bench::Server;
+use quorate_harness::Server;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;

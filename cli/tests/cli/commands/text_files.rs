@@ -1,7 +1,7 @@
 //! Tests files as editors and shells save them, and the warning about the mode of a token file.
 
 use crate::support::{Dev, command, expect_exit, quorate, send, text};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use serde_json::json;
 use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

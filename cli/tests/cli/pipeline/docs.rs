@@ -2,7 +2,7 @@
 
 use crate::chain::wait;
 use crate::support::{Dev, quorate};
-use quorate_bench::clean_command;
+use quorate_harness::clean_command;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;

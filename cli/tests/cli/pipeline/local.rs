@@ -3,7 +3,7 @@
 use super::{stage, with};
 use crate::chain::wait;
 use crate::support::{quorate, until};
-use quorate_bench::{clean_command, temp_dir};
+use quorate_harness::{clean_command, temp_dir};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::path::PathBuf;

@@ -13,7 +13,7 @@ mod watch_dir;
 
 use crate::chain::wait;
 use crate::support::{Dev, quorate, until};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use serde_json::{Value, json};
 use std::process::Command;
 

@@ -2,7 +2,7 @@
 
 use super::{Bench, stage};
 use crate::support::{Dev, quorate};
-use quorate_bench::{Server, clean_command};
+use quorate_harness::{Server, clean_command};
 use std::process::Command;
 
 #[test]

@@ -3,7 +3,7 @@
 use super::{Bench, stage};
 use crate::blobs::bucket::{Bucket, Fault};
 use crate::support::{Dev, run, text, until};
-use quorate_bench::Server;
+use quorate_harness::Server;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;

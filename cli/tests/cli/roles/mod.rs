@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::encoding::{self, encode_varint};
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
-use quorate_bench::{Server, clean_command, free_ports, temp_dir};
+use quorate_harness::{Server, clean_command, free_ports, temp_dir};
 use quorate_core::access::Role;
 use quorate_core::runtime::healthcheck;
 use quorate_core::runtime::roles::token_hash;

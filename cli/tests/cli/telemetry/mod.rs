@@ -5,7 +5,7 @@ mod lines;
 mod traces;
 
 use crate::support::{TIMEOUT, free_address, quorate, send, wait_for};
-use quorate_bench::clean_command;
+use quorate_harness::clean_command;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;

@@ -68,7 +68,7 @@ impl Postgres {
         let this = Self {
             process: None,
             programs,
-            port: quorate_bench::free_ports(1)?[0],
+            port: quorate_harness::free_ports(1)?[0],
             // The path of a socket must be short, and TMPDIR may be closed to other users.
             dir: tempfile::tempdir_in("/tmp")?,
         };
@@ -179,7 +179,7 @@ impl Postgres {
         // The libraries come first, because the script stops at the package with the program.
         let packages = "pgbouncer libc-ares2 libcares2 libevent-2.1-7 libevent-2.1-7t64 pgbouncer";
         let program = install("unpack-debian-program.sh", packages).await?;
-        let port = quorate_bench::free_ports(1).expect("a port is free")[0];
+        let port = quorate_harness::free_ports(1).expect("a port is free")[0];
         self.write("users", &format!("\"app\" \"{PASSWORD}\"\n"));
         let settings = format!(
             "[databases]\napp = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\

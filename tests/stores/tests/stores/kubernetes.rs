@@ -300,7 +300,7 @@ async fn only_the_leader_writes_and_a_follower_needs_no_watch() {
     let program = std::env::current_exe()
         .unwrap()
         .with_file_name("../quorate-bench");
-    let mut bench = quorate_bench::clean_command(&program);
+    let mut bench = quorate_harness::clean_command(&program);
     bench.args("election --json --store kubernetes --ttl-ms 3000 --exits 1 --deaths 1".split(' '));
     bench.envs(server.variables(server.port()));
     let output = tokio::process::Command::from(bench).output().await.unwrap();

@@ -81,7 +81,7 @@ impl Host {
 
     /// Returns `quorate` with these variables, and with arguments that are separated by spaces.
     fn quorate(&self, variables: &[(String, String)], arguments: &str) -> Command {
-        let mut command = Command::from(quorate_bench::clean_command(&program()));
+        let mut command = Command::from(quorate_harness::clean_command(&program()));
         command
             .envs(variables.iter().cloned())
             .args(arguments.split(' '));
@@ -133,7 +133,7 @@ impl Drop for Host {
 
 /// Returns the arguments of a sidecar, and the port of its API.
 fn sidecar_arguments() -> (String, u16) {
-    let ports = quorate_bench::free_ports(2).unwrap();
+    let ports = quorate_harness::free_ports(2).unwrap();
     let (api, ops) = (ports[0], ports[1]);
     (
         format!(
@@ -464,7 +464,7 @@ async fn an_early_renewal_is_no_write(host: &Host, server: &impl Server) {
 }
 
 async fn the_doctor_examines_the_store(host: &Host, server: &impl Server) {
-    let closed = server.variables(quorate_bench::free_ports(1).unwrap()[0]);
+    let closed = server.variables(quorate_harness::free_ports(1).unwrap()[0]);
     let checks = async |variables: &[(String, String)], arguments: &str| {
         let mut doctor = host.quorate(variables, &format!("doctor -o json{arguments}"));
         let report = doctor.output().await.unwrap().stdout;

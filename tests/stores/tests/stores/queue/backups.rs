@@ -66,7 +66,7 @@ async fn save_and_stop(node: &Queue, file: &Path) {
 }
 
 async fn restore(file: &Path, option: &str, target: &str) -> Output {
-    let mut command = quorate_bench::clean_command(&crate::processes::program());
+    let mut command = quorate_harness::clean_command(&crate::processes::program());
     command.args(["cluster", "restore", "work-queue", option, target, "--from"]);
     let mut command = tokio::process::Command::from(command);
     command.arg(file).output().await.unwrap()

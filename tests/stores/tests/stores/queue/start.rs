@@ -45,7 +45,7 @@ async fn an_unusable_database_is_explained_and_not_changed() {
         assert_refused(&url, text, true).await;
     }
     // These can end without a change of the settings.
-    let unused = quorate_bench::free_ports(1).unwrap()[0];
+    let unused = quorate_harness::free_ports(1).unwrap()[0];
     let address = format!("127.0.0.1:{unused} is unavailable");
     assert_refused(&url(unused, "app"), &address, false).await;
     let read_only = "ALTER DATABASE app SET default_transaction_read_only = on";

@@ -64,7 +64,7 @@ impl Node {
 }
 
 pub(super) fn free_address() -> anyhow::Result<SocketAddr> {
-    let port = quorate_bench::free_ports(1)?[0];
+    let port = quorate_harness::free_ports(1)?[0];
     Ok((Ipv4Addr::LOCALHOST, port).into())
 }
 
