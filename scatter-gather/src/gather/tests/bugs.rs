@@ -1,34 +1,50 @@
-//! Proves that the checks detect every planted bug.
+//! Proves that each planted bug fails the checks in a generated case.
+//!
+//! `seeds.txt` has the seed of one such case for each bug. If a change of the generator makes a seed useless, the test searches
+//! for another one, and prints it (`--nocapture`).
 
 use super::scenario::scenario;
 use super::world::run;
 use crate::gather::planted::Bug;
-use proptest::strategy::{Strategy, ValueTree};
-use proptest::test_runner::{Config, TestRunner};
+use proptest::strategy::{Strategy, ValueTree as _};
+use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use quorate_core::planted;
 
-/// The maximum number of scenarios for a bug.
-const SCENARIOS: u32 = 20_000;
+/// The path of the stored seeds, from the top directory.
+const SEEDS_PATH: &str = "scatter-gather/src/gather/tests/seeds.txt";
+/// The maximum number of cases in the search for one bug.
+const CASES_MAX: u64 = 20_000;
+
+fn stored_seed(bug: &str) -> Option<u64> {
+    let mut lines = include_str!("seeds.txt").lines();
+    lines.find_map(|line| line.strip_prefix(bug)?.strip_prefix(' ')?.parse().ok())
+}
+
+fn generate<S: Strategy>(cases: &S, seed: u64) -> S::Value {
+    let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
+    let mut runner = TestRunner::new_with_rng(Config::default(), rng);
+    cases.new_tree(&mut runner).unwrap().current()
+}
 
 /// Proves that each bug breaks a promise in some scenario, which succeeds without the bug.
 #[test]
 fn each_planted_bug_is_found() {
+    let cases = scenario();
+    let fails = |seed: u64| {
+        let case = generate(&cases, seed);
+        !matches!(std::panic::catch_unwind(|| run(&case)), Ok(Ok(())))
+    };
     for bug in Bug::ALL {
-        let mut runner = TestRunner::new_with_rng(
-            Config::default(),
-            proptest::test_runner::TestRng::deterministic_rng(
-                proptest::test_runner::RngAlgorithm::ChaCha,
-            ),
+        let stored = stored_seed(&format!("{bug:?}"));
+        let mut seeds = stored.into_iter().chain(0..CASES_MAX);
+        let found = seeds.find(|seed| planted::with(bug, || fails(*seed)));
+        let seed = found.unwrap_or_else(|| panic!("no case detects {bug:?}"));
+        assert!(
+            !fails(seed),
+            "the case with seed {seed} also fails without {bug:?}"
         );
-        let strategy = scenario();
-        let found = (0..SCENARIOS).find_map(|tries| {
-            let scenario = strategy.new_tree(&mut runner).unwrap().current();
-            let broken = planted::with(bug, || std::panic::catch_unwind(|| run(&scenario)))
-                .unwrap_or_else(|_| Err("panic".to_owned()));
-            broken.err().map(|broken| (tries, broken, scenario))
-        });
-        let (tries, broken, scenario) = found.unwrap_or_else(|| panic!("{bug:?} was not found"));
-        println!("{bug:?}: scenario {tries}: {broken}");
-        assert_eq!(run(&scenario), Ok(()), "without {bug:?}");
+        if found != stored {
+            println!("store in {SEEDS_PATH} {bug:?} {seed}");
+        }
     }
 }

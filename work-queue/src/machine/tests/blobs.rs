@@ -360,29 +360,8 @@ proptest! {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn each_planted_bug_of_the_cleanup_is_found() {
-    use proptest::test_runner::{RngAlgorithm, TestError, TestRng, TestRunner};
     for bug in crate::machine::blobs::Bug::ALL {
-        let config = ProptestConfig {
-            cases: 2_000,
-            max_shrink_iters: 0,
-            failure_persistence: None,
-            ..ProptestConfig::default()
-        };
-        let mut runner =
-            TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]));
-        let run = || {
-            runner.run(&steps(), |steps| {
-                check(&steps);
-                Ok(())
-            })
-        };
-        assert!(
-            matches!(
-                quorate_core::planted::with(bug, run),
-                Err(TestError::Fail(..))
-            ),
-            "{bug:?}"
-        );
+        super::seeds::assert_detected(bug, &steps(), |steps: Vec<(u8, u16)>| check(&steps));
     }
 }
 

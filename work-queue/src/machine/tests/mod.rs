@@ -19,6 +19,8 @@ mod pipelines;
 mod restore;
 mod rules;
 mod schedules;
+#[cfg(feature = "planted-bugs")]
+mod seeds;
 mod sharing;
 mod snapshots;
 mod timeouts;

@@ -42,7 +42,7 @@ proptest! {
 #[test]
 fn each_planted_bug_of_the_machine_is_found() {
     use super::super::planted::Bug;
-    use proptest::test_runner::{TestError, TestRunner};
+    use super::seeds::assert_detected;
     let of_pipelines = [
         Bug::ItemLostAfterRetry,
         Bug::RouteIgnored,
@@ -51,55 +51,17 @@ fn each_planted_bug_of_the_machine_is_found() {
         Bug::RunJoinedTwice,
         Bug::ReduceOutOfOrder,
     ];
-    let mut missed = Vec::new();
+    let cases = prop::collection::vec(step(), 100..120);
     for bug in Bug::ALL {
-        if *bug == Bug::ExpiryTooEarly {
-            continue;
-        }
-        // The cases that did not detect a rare bug when this was written. Skipping them saves minutes.
-        let skipped = match bug {
-            Bug::CheckpointGoesBack => 1_012,
-            Bug::FilterIgnored => 170,
-            Bug::MissedTickRuns => 126,
-            _ => 0,
-        };
-        let seen = std::cell::Cell::new(0);
-        let config = ProptestConfig {
-            cases: skipped + 2_000,
-            max_shrink_iters: 0,
-            failure_persistence: None,
-            ..ProptestConfig::default()
-        };
-        let mut runner = TestRunner::new_with_rng(config, rng());
-        let is_found = quorate_core::planted::with(bug, || {
-            if of_pipelines.contains(bug) {
-                let found = runner.run(&pipelines::case(), |case| {
-                    pipelines::check(case);
-                    Ok(())
-                });
-                return matches!(found, Err(TestError::Fail(..)));
-            }
-            let found = runner.run(&prop::collection::vec(step(), 100..120), |steps| {
-                if seen.replace(seen.get() + 1) < skipped {
-                    return Ok(());
-                }
+        if of_pipelines.contains(bug) {
+            assert_detected(bug, &pipelines::case(), pipelines::check);
+        } else if *bug != Bug::ExpiryTooEarly {
+            assert_detected(bug, &cases, |steps: Vec<steps::Step>| {
                 let mut pair = Pair::new();
                 for step in &steps {
                     pair.step(step);
                 }
-                Ok(())
             });
-            matches!(found, Err(TestError::Fail(..)))
-        });
-        if !is_found {
-            missed.push(*bug);
         }
     }
-    assert!(missed.is_empty(), "{missed:?}");
-}
-
-#[cfg(feature = "planted-bugs")]
-fn rng() -> proptest::test_runner::TestRng {
-    use proptest::test_runner::{RngAlgorithm, TestRng};
-    TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32])
 }
