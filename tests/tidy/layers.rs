@@ -1,9 +1,9 @@
-//! Checks that each layer of `core` imports only the layers below it.
+//! Checks that each layer of `core` and of the work queue imports only the layers below it.
 
 use std::collections::BTreeMap;
 
 /// The folders of `core/src`, from the lowest layer. Folders in one row may import each other.
-const LAYERS: &[&[&str]] = &[
+const CORE: &[&[&str]] = &[
     &["pure", "hooks"],
     &["host"],
     &["request"],
@@ -17,8 +17,38 @@ const LAYERS: &[&[&str]] = &[
 /// The modules of these folders are also named without the folder, as in `crate::error`.
 const FLATTENED: &[&str] = &["pure", "hooks", "host", "request", "net"];
 
-fn height(folder: &str) -> Option<usize> {
-    LAYERS.iter().position(|row| row.contains(&folder))
+/// The modules of `work-queue/src`, in the same form.
+const WORK_QUEUE: &[&[&str]] = &[
+    // These are pure. The machine checks settlements and reads the rows from SQL, and both use its types.
+    &["machine", "methods", "check", "json"],
+    &["file_io", "follow", "graph"],
+    &["dir"],
+    &["blobs"],
+    &["file_list"],
+    &["wire"],
+    // `QueueService::client` returns the client, which implements that trait.
+    &["service", "client"],
+    &["messaging"],
+    &["node"],
+    &["queue"],
+    &["worker"],
+    &["pipeline"],
+    &["api"],
+    &["server"],
+    &["agent"],
+    &["testing"],
+    &["bin"],
+];
+
+/// Returns each word of the `pub use` declarations, with the module from which the declaration exports.
+fn exports(lib: &str) -> Vec<(&str, &str)> {
+    let mut found = Vec::new();
+    for rest in lib.split("\npub use ").skip(1) {
+        let (module, names) = rest.split(';').next().unwrap().split_once("::").unwrap();
+        let names = names.split(|it: char| !it.is_alphanumeric() && it != '_');
+        found.extend(names.filter(|it| !it.is_empty()).map(|it| (it, module)));
+    }
+    found
 }
 
 /// Returns the first segment of each path that starts at the root of the crate. `depth` is the number of modules between the
@@ -60,8 +90,19 @@ fn imports_are_found_in_each_form() {
 
 #[test]
 fn a_layer_of_core_imports_only_lower_layers() {
-    let mut files = super::files("core/src");
-    files.retain(|path| path.ends_with(".rs") && path != "core/src/lib.rs");
+    check("core/src", CORE, FLATTENED);
+}
+
+#[test]
+fn a_layer_of_the_work_queue_imports_only_lower_layers() {
+    check("work-queue/src", WORK_QUEUE, &[]);
+}
+
+fn check(source: &str, layers: &[&[&str]], flattened: &[&str]) {
+    let height = |module: &str| layers.iter().position(|row| row.contains(&module));
+    let lib = format!("{source}/lib.rs");
+    let mut files = super::files(source);
+    files.retain(|path| path.ends_with(".rs") && *path != lib);
     let segments = |path: &str| -> Vec<String> {
         let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
         module.split('/').skip(2).map(str::to_owned).collect()
@@ -70,8 +111,14 @@ fn a_layer_of_core_imports_only_lower_layers() {
     for path in &files {
         let module = segments(path);
         let height = height(&module[0]).unwrap_or_else(|| panic!("{path} is in no layer"));
-        let names = 1 + usize::from(FLATTENED.contains(&module[0].as_str()));
+        let names = 1 + usize::from(flattened.contains(&module[0].as_str()));
         heights.extend(module.into_iter().take(names).map(|name| (name, height)));
+    }
+    // A name at the root, such as `crate::Worker`, is in the layer of its module.
+    for (name, module) in exports(&super::read(&lib)) {
+        if let Some(height) = height(module) {
+            heights.entry(name.to_owned()).or_insert(height);
+        }
     }
     let mut upward = Vec::new();
     for path in files.iter().filter(|path| !path.contains("tests")) {

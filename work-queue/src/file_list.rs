@@ -9,10 +9,9 @@
 //! - **Readers trust a list**, because only this module can write one. REST refuses names that begin with an underscore, and the
 //!   files of commands and uploads are in other directories.
 
-use crate::blobs::{BlobError, Blobs, Content, OWN, Source};
+use crate::blobs::{BlobError, Blobs, Content, OWN, Source, is_value_or_command_result};
 use crate::check;
 use crate::machine::{Blob, Folder, limits};
-use crate::queue::is_value_or_command_result;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::Error;
 use quorate_core::text::hex;

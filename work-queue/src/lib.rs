@@ -31,6 +31,8 @@ mod file_list;
 mod follow;
 #[doc(hidden)]
 pub mod graph;
+#[cfg(any(feature = "postgres-log", feature = "server"))]
+mod json;
 mod messaging;
 mod methods;
 mod pipeline;

@@ -6,7 +6,6 @@
 
 use crate::machine::{Command, JobId, Lease, NewJob, Reply, Settlement};
 use crate::service::{QueueService, RequestContext};
-use crate::worker::{Context, Handler};
 use futures::future::BoxFuture;
 use quorate_core::error::Error;
 use quorate_core::trace::{self, KeyValue, Span, SpanBuilder, SpanKind};
@@ -23,6 +22,13 @@ fn describe(operation: &'static str, kind: SpanKind, queue: &Name) -> SpanBuilde
         KeyValue::new("messaging.operation.type", operation),
         KeyValue::new("messaging.destination.name", queue.to_string()),
     ])
+}
+
+/// Passes the trace context of the current task to a new job that has none.
+pub(crate) fn inherit_trace(job: &mut NewJob) {
+    if job.traceparent.is_none() {
+        job.traceparent = quorate_core::trace::traceparent();
+    }
 }
 
 /// The part of Quorate that executes a command.
@@ -149,18 +155,17 @@ fn receive(lease: &Lease) {
 }
 
 /// Runs an attempt in the trace of its job. The handler receives the context of the attempt in the lease.
-pub(crate) fn process(
-    handler: &dyn Handler,
+pub(crate) fn process<'a>(
     mut lease: Lease,
-    context: Context,
-) -> BoxFuture<'_, Settlement> {
+    handler: impl FnOnce(Lease) -> BoxFuture<'a, Settlement>,
+) -> BoxFuture<'a, Settlement> {
     if lease.traceparent.is_none() && !trace::is_enabled() {
-        return handler.handle(lease, context);
+        return handler(lease);
     }
     let span = start_attempt("process", SpanKind::Consumer, &lease);
     lease.traceparent = span.traceparent().map(Arc::from).or(lease.traceparent);
     let traceparent = lease.traceparent.clone();
-    let attempt = span.scope(handler.handle(lease, context));
+    let attempt = span.scope(handler(lease));
     Box::pin(async move {
         // A handler that panics or is dropped has no settlement.
         let span = scopeguard::guard(span, |span| {

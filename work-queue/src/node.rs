@@ -45,17 +45,17 @@ pub fn open_store(
         InvalidArgument,
         "the work queue can keep its log only in PostgreSQL; write the store as postgres://USER@HOST/DATABASE, or remove QUORATE_STORE"
     );
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "postgres-log")]
     return Ok(Arc::new(quorate_store_postgres::PostgresLog::open(
         url,
         password_file.as_deref(),
     )?));
-    #[cfg(not(feature = "postgres"))]
+    #[cfg(not(feature = "postgres-log"))]
     {
         let _ = password_file;
         bail!(
             InvalidArgument,
-            "this program was built without that store; build it with the feature postgres"
+            "this program was built without that store; build it with the feature postgres, or postgres-log for the library"
         )
     }
 }

@@ -19,9 +19,9 @@ use crate::machine::{
     WorkerQueue, WorkerState, WorkerView, unexpected_reply,
 };
 use crate::methods::methods;
-use crate::service::ClusterInfo;
 use bytes::Bytes;
 use quorate_core::error::Error;
+use quorate_core::service::ClusterInfo;
 use quorate_core::types::{LogTime, Name};
 use quorate_proto::queue as pb;
 use quorate_proto::queue::settlement::Outcome;

@@ -2,9 +2,9 @@
 
 use super::files::{self, io_failure};
 use super::workdir::{AttemptDir, MANIFEST};
-use crate::blobs::Blobs;
+use crate::blobs::{Blobs, is_value_or_command_result};
 use crate::machine::{Answer, BatchId, Blob, Failure, Item, JobId, Lease, Query, State};
-use crate::queue::{Queue, is_value_or_command_result, load_failure};
+use crate::queue::{Queue, load_failure};
 use crate::service::with_timeout;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

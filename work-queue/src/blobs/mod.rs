@@ -13,6 +13,7 @@ mod bucket;
 mod directory;
 mod error;
 mod source;
+mod value;
 
 #[cfg(all(feature = "node", feature = "s3"))]
 pub use bucket::backups::BackupBucket;
@@ -20,6 +21,9 @@ pub use error::BlobError;
 #[cfg(feature = "agent")]
 pub(crate) use error::disk_hint;
 pub(crate) use source::Source;
+#[cfg(feature = "agent")]
+pub(crate) use value::is_value;
+pub(crate) use value::is_value_or_command_result;
 
 use crate::file_io::{blocking, temporary_name};
 use crate::machine::Blob;

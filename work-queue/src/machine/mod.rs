@@ -112,9 +112,9 @@ impl StateMachine for QueueStateMachine {
         level
     }
 
-    #[cfg(feature = "server")]
+    #[cfg(any(feature = "postgres-log", feature = "server"))]
     fn command_of_row(row: &quorate_core::machine::InboxRow, level: u16) -> Result<Command, Error> {
-        crate::api::rest::command_of_row(row, level)
+        crate::json::row::command_of_row(row, level)
     }
 
     /// A worker that has received the response to a numbered heartbeat relies on no copy of it arriving later (see

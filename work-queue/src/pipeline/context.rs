@@ -1,8 +1,9 @@
 //! The values that the closures of stages receive, and the handler that calls these closures.
 
 use super::dispatch::check_repeated;
+use crate::blobs::is_value_or_command_result;
 use crate::machine::{Blob, Handover, Item, Lease, Settlement};
-use crate::queue::{Queue, is_value_or_command_result};
+use crate::queue::Queue;
 use crate::worker::{Context, Dead, Handler, IntoJobError, Job, JobError, typed};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -75,7 +75,7 @@ impl BatchBuilder {
             None => None,
             Some((queue, job)) => {
                 let (queue, mut job) = (Name::new(&queue)?, job?);
-                crate::worker::inherit_trace(&mut job);
+                crate::messaging::inherit_trace(&mut job);
                 self.queue.store_payload(&mut job).await?;
                 Some((queue, job))
             }

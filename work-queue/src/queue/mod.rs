@@ -18,9 +18,7 @@ pub use admin::JobFilter;
 pub use batch::{Batch, BatchBuilder};
 pub use bulk::{CancelledJobs, JobSelection};
 pub use jobs::{Enqueued, JobBuilder, requests};
-#[cfg(feature = "agent")]
-pub(crate) use large::is_value;
-pub(crate) use large::{is_value_or_command_result, load_failure};
+pub(crate) use large::load_failure;
 pub use pipelines::Run;
 pub(crate) use pipelines::{halve_request, item_requests};
 pub use producer::{Producer, Receipt};
@@ -30,8 +28,6 @@ use crate::blobs::Blobs;
 use crate::machine::{Answer, Command, JobId, JobView, NewJob, Query, QueueView, Reply, Settings};
 use crate::messaging::{self, Side};
 use crate::service::{QueueService, RequestContext, with_timeout};
-use crate::worker::link::QueueLink;
-use crate::worker::running::EXIT_DELAY_MAX;
 #[cfg(feature = "client")]
 use crate::{ClientConfig, client::Client};
 #[cfg(feature = "node")]
@@ -44,6 +40,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// The longest time by which a worker delays the end of the application's runtime, or the shutdown of its queue. A worker that
+/// shuts down with unrecorded outcomes also tries to reconnect for this time.
+pub(crate) const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// A handle on a cluster and its named queues. Cheap to clone; every clone uses the same connection or replica.
 ///
@@ -187,7 +187,7 @@ impl Queue {
             return self.check_running().map(|()| Vec::new());
         }
         for job in &mut jobs {
-            crate::worker::inherit_trace(job);
+            messaging::inherit_trace(job);
             self.store_payload(job).await?;
         }
         let reply = self.execute(Command::Enqueue { queue: name, jobs }).await?;
@@ -282,29 +282,5 @@ impl Queue {
             return Err(Error::stopped());
         }
         Ok(())
-    }
-
-    /// Opens a stream for a worker.
-    pub(crate) async fn link(&self) -> Result<QueueLink, Error> {
-        #[cfg(feature = "client")]
-        if let Some(client) = self.service.client() {
-            let stream = client.work().await?;
-            return Ok(QueueLink::Remote(Box::new(stream)));
-        }
-        Ok(QueueLink::local(self.service()))
-    }
-}
-
-#[cfg(all(test, feature = "client"))]
-mod tests {
-    use super::*;
-
-    /// Proves that workers use the stream of a client that was passed as a service. Only this stream needs a connection.
-    #[tokio::test]
-    async fn workers_of_a_client_use_its_stream() {
-        // Nothing listens on this port.
-        let client = Client::new(&ClientConfig::servers("127.0.0.1:1")).unwrap();
-        let queue = Queue::from_service(Arc::new(client));
-        assert!(queue.link().await.is_err());
     }
 }

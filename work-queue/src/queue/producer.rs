@@ -92,7 +92,7 @@ impl Producer {
     /// Like [`Producer::send`], but with a complete job.
     pub async fn send_job(&self, mut job: NewJob) -> Result<Receipt, Error> {
         self.queue.check_running()?;
-        crate::worker::inherit_trace(&mut job);
+        crate::messaging::inherit_trace(&mut job);
         self.queue.store_payload(&mut job).await?;
         // An invalid job would also fail the other jobs in its request.
         check::new_job(&mut job)?;

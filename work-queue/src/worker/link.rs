@@ -34,7 +34,7 @@ impl QueueLink {
         queue: Queue,
         hello: pb::WorkHello,
     ) -> Result<(Self, SessionId), Error> {
-        let mut link = queue.link().await?;
+        let mut link = Self::connect(queue.service()).await?;
         link.send(pb::WorkRequest {
             hello: Some(hello),
             ..Default::default()
@@ -59,8 +59,18 @@ impl QueueLink {
         }
     }
 
+    /// Opens a stream without a session.
+    async fn connect(service: Arc<dyn QueueService>) -> Result<Self, Error> {
+        #[cfg(feature = "client")]
+        if let Some(client) = service.client() {
+            let stream = client.work().await?;
+            return Ok(Self::Remote(Box::new(stream)));
+        }
+        Ok(Self::local(service))
+    }
+
     /// Returns a stream to a service in this process.
-    pub(crate) fn local(service: Arc<dyn QueueService>) -> Self {
+    fn local(service: Arc<dyn QueueService>) -> Self {
         let (up, requests) = mpsc::channel(WAITING_MAX);
         let requests = ReceiverStream::new(requests)
             .map(|request| Ok((request, ())))
@@ -114,5 +124,20 @@ impl QueueLink {
             }
             Self::Local(..) => tracing::debug!(%error, "the stream within this process failed"),
         }
+    }
+}
+
+#[cfg(all(test, feature = "client"))]
+mod tests {
+    use super::*;
+    use crate::{ClientConfig, client::Client};
+
+    /// Proves that workers use the stream of a client that was passed as a service. Only this stream needs a connection.
+    #[tokio::test]
+    async fn workers_of_a_client_use_its_stream() {
+        // Nothing listens on this port.
+        let client = Client::new(&ClientConfig::servers("127.0.0.1:1")).unwrap();
+        let queue = Queue::from_service(Arc::new(client));
+        assert!(QueueLink::connect(queue.service()).await.is_err());
     }
 }

@@ -6,10 +6,10 @@ mod engine;
 mod error;
 mod held_lease;
 mod job;
-pub(crate) mod link;
+mod link;
 #[doc(hidden)]
 pub mod planted;
-pub(crate) mod running;
+mod running;
 pub(crate) mod typed;
 pub(crate) mod work_stream;
 
@@ -19,7 +19,7 @@ pub use job::Job;
 pub use tokio_util::sync::CancellationToken;
 
 use crate::check;
-use crate::machine::{Lease, LeaseId, NewJob, Resources, Settlement};
+use crate::machine::{Lease, LeaseId, Resources, Settlement};
 use crate::queue::Queue;
 use crate::service::ClusterInfo;
 use crate::wire::Wire as _;
@@ -40,13 +40,6 @@ use tokio::task::{JoinError, JoinHandle};
 
 /// Maximum number of concurrent jobs of a worker.
 const SLOTS_MAX: usize = 1_000;
-
-/// Passes the trace context of the current task to a new job that has none.
-pub(crate) fn inherit_trace(job: &mut NewJob) {
-    if job.traceparent.is_none() {
-        job.traceparent = quorate_core::trace::traceparent();
-    }
-}
 
 /// Runs the jobs of leases. [`Worker::run`] turns a closure into a handler. The worker agent has its own.
 #[doc(hidden)]

@@ -5,17 +5,13 @@
 //! [`RunningJob`], and the lease is released when the last of them drops it.
 
 use crate::machine::{LeaseId, Settlement};
+use crate::queue::EXIT_DELAY_MAX;
 use crate::service::QueueService;
 use quorate_core::ignore_poison;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
-
-/// The longest time by which a worker delays the end of the application's runtime, or the shutdown of its queue. A worker that
-/// shuts down with unrecorded outcomes also tries to reconnect for this time.
-pub(crate) const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// A job whose work may still run.
 pub(crate) struct RunningJob {

@@ -1,8 +1,9 @@
 //! Runs a job with a closure, whose payload and result are JSON.
 
 use super::{Context, Dead, Handler, IntoJobError, Job, JobError, Retry};
+use crate::blobs::is_value_or_command_result;
 use crate::machine::{Blob, Completion, Failure, Lease, Settlement};
-use crate::queue::{Queue, is_value_or_command_result, load_failure};
+use crate::queue::{Queue, load_failure};
 use async_trait::async_trait;
 use quorate_core::error::{Code, Error, Kind};
 use serde::Serialize;

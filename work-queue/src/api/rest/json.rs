@@ -1,64 +1,20 @@
 //! The JSON of queues, jobs, leases and batches, for REST and the command line. Each field is declared with its source.
 
-use super::bodies::JobIn;
-use super::instant::Instant;
+use crate::json::data::{Base64, JsonOrBase64, to_fields};
+use crate::json::instant::Instant;
+use crate::json::job::JobIn;
 use crate::machine::{
     AttemptOutcome, BatchId, BatchState, BatchView, Blob, BlobSettings, BlobStoreView, BlobUsage,
     ChildView, Counts, EventKind, ItemView, JobId, JobView, LeaseId, Missed, OnDead, Overlap,
     PipelineView, Position, Progress, QueueEvent, QueueView, ResourcesIn, Rule, RunId, RunState,
     RunView, ScheduleView, Settings, Stage, StageInfo, StageView, State, WorkerState, WorkerView,
 };
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use quorate_core::types::Name;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::Serialize;
 use serde_json::value::RawValue;
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
-
-/// Bytes in base64 (RFC 4648, with padding).
-#[derive(Debug, ToSchema)]
-#[schema(value_type = String, content_encoding = "base64")]
-pub(super) struct Base64(pub(super) Bytes);
-
-impl Serialize for Base64 {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&STANDARD.encode(&self.0))
-    }
-}
-
-impl<'de> Deserialize<'de> for Base64 {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = Cow::<'de, str>::deserialize(deserializer)?;
-        let bytes = STANDARD.decode(text.as_bytes()).map_err(|error| {
-            serde::de::Error::custom(format!(
-                "the value is not base64 with the alphabet A-Z a-z 0-9 + / and padding: {error}"
-            ))
-        })?;
-        Ok(Self(bytes.into()))
-    }
-}
-
-/// Bytes as a pair of fields, at most one of which is set: the JSON text itself, or base64.
-pub(super) type JsonOrBase64 = (Option<Box<RawValue>>, Option<Base64>);
-
-/// Returns bytes as a pair of fields. `json` states whether the bytes are supposed to be JSON text. They are returned in base64
-/// if they are not valid JSON, or if they have white space around the value, which would be lost in a JSON document.
-pub(super) fn to_fields(bytes: Option<Bytes>, json: bool) -> JsonOrBase64 {
-    let Some(bytes) = bytes else {
-        return (None, None);
-    };
-    if json
-        && let Ok(text) = serde_json::from_slice::<Box<RawValue>>(&bytes)
-        && text.get().len() == bytes.len()
-    {
-        return (Some(text), None);
-    }
-    (None, Some(Base64(bytes)))
-}
 
 /// Declares the JSON of a domain type: each field with its type and source, which defaults to the field of the same name.
 macro_rules! shows {
@@ -512,25 +468,6 @@ impl<T: From<V>, V, N: ToString> From<(Vec<V>, Option<N>)> for Page<T> {
         Self {
             items: all(items),
             next_page_token: next.map(|next| next.to_string()),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_are_shown_as_json_only_if_a_document_carries_them_unchanged() {
-        let as_json = |bytes: &[u8], json| {
-            let (text, base64) = to_fields(Some(Bytes::copy_from_slice(bytes)), json);
-            assert_ne!(text.is_some(), base64.is_some());
-            text.is_some_and(|text| text.get().as_bytes() == bytes)
-        };
-        assert!(as_json(br#"{ "b" : 1.0 }"#, true));
-        assert!(!as_json(br#"{ "b" : 1.0 }"#, false));
-        for changed in [&b" 1"[..], b"1 ", b"", b"{", b"1 2", b"\xff", b"\"\xff\""] {
-            assert!(!as_json(changed, true), "{changed:?}");
         }
     }
 }

@@ -6,12 +6,10 @@ mod blobs;
 mod bodies;
 mod call;
 mod events;
-mod instant;
 mod json;
 mod leases;
 mod pipelines;
 mod routes;
-mod row;
 
 pub(super) use blobs::{BlobStore, download};
 pub(super) use bodies::label;
@@ -19,7 +17,6 @@ pub use json::{
     Attempt, Batch, BatchResult, BlobStatus, Event, Job, Pipeline, Queue, Run, RunItem, Schedule,
     Waiting, Worker,
 };
-pub(crate) use row::command_of_row;
 
 use super::Api;
 use axum::Router;

@@ -1,7 +1,8 @@
 //! The bodies of requests about pipelines.
 
-use super::bodies::{ItemIn, StartRun, read_bytes};
+use super::bodies::{ItemIn, StartRun};
 use crate::check::within;
+use crate::json::data::read_bytes;
 use crate::machine::{Command, Item, NewRun, PipelineSpec};
 use axum::extract::{FromRequest, Request};
 use quorate_core::encoding;

@@ -10,6 +10,8 @@ use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
 use crate::api::Api;
 use crate::check::{range, within};
+use crate::json::data::read_bytes;
+use crate::json::job::Enqueue;
 use crate::machine::{
     Answer, BatchId, BlobSettings, BlobUsage, Command, JobId, LeaseId, PipelineSpec, Query,
     Renewal, Reply, RunId, Settings, limits,

@@ -1,4 +1,6 @@
 //! The commands and fields that machine level 2 adds. A node of version 0.1.0 cannot decode them.
+//!
+//! Level 2 is the release 0.1.1, so this list never changes. A new command or field needs a new level.
 
 use super::Command;
 

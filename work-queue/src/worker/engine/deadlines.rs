@@ -3,9 +3,9 @@
 use super::super::context::StopReason;
 use super::super::held_lease::Phase;
 use super::super::planted::{self, Bug};
-use super::super::running::EXIT_DELAY_MAX;
 use super::{CLOCK_CHECK_MAX, Engine, SETTLE_AT_SHUTDOWN_MAX};
 use crate::machine::{LeaseId, Settlement};
+use crate::queue::EXIT_DELAY_MAX;
 use quorate_core::clock;
 use quorate_core::types::MonoInstant;
 use std::time::Duration;

@@ -55,7 +55,8 @@ impl HandlerStart {
             }
             let (queue, job, attempt) = (lease.queue.clone(), lease.job, lease.attempt);
             let shared = Arc::clone(&context.shared);
-            let mut work = crate::messaging::process(&*handler, *lease, context);
+            let mut work =
+                crate::messaging::process(*lease, |lease| handler.handle(lease, context));
             let work = std::future::poll_fn(move |task| {
                 if !planted::is_active(Bug::HandlerOutlivesLease) && shared.stop_if_expired() {
                     return Poll::Ready(Settlement::Release);

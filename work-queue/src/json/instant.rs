@@ -9,9 +9,10 @@ use time::format_description::well_known::Rfc3339;
 
 /// An instant with any offset. It is written in UTC with milliseconds. An instant before 1970 becomes the start of 1970,
 /// which has passed as well.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, utoipa::ToSchema)]
-#[schema(value_type = String, format = DateTime)]
-pub(super) struct Instant(pub(super) LogTime);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "server", schema(value_type = String, format = DateTime))]
+pub(crate) struct Instant(pub(crate) LogTime);
 
 impl<'de> Deserialize<'de> for Instant {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -1,11 +1,10 @@
 //! The rows of the SQL function `enqueue`. Their options are the fields of a job in REST.
 
-use super::bodies::JobIn;
+use super::job::JobIn;
 use crate::check;
 use crate::machine::Command;
 use quorate_core::error::Error;
 use quorate_core::machine::InboxRow;
-use quorate_core::runtime::error_path;
 use quorate_core::types::Name;
 use serde_json::value::RawValue;
 
@@ -28,7 +27,7 @@ pub(crate) fn command_of_row(row: &InboxRow, level: u16) -> Result<Command, Erro
         r#"options: write them as an object, such as {{"priority":1}}"#
     );
     let options: JobIn = serde_json::from_str(options).map_err(|error| {
-        let path = error_path::<JobIn>(options.as_bytes());
+        let path = error_path(options);
         invalid(
             &path.map_or("options".to_owned(), |path| format!("options.{path}")),
             &error,
@@ -39,4 +38,11 @@ pub(crate) fn command_of_row(row: &InboxRow, level: u16) -> Result<Command, Erro
     check::command(&mut command)?;
     check::at_level(&mut command, level)?;
     Ok(command)
+}
+
+/// Returns the path of the option at which decoding fails. It is determined only after a failure, because it needs allocations.
+fn error_path(options: &str) -> Option<String> {
+    let mut reader = serde_json::Deserializer::from_str(options);
+    let error = serde_path_to_error::deserialize::<_, JobIn>(&mut reader).err()?;
+    Some(error.path().to_string()).filter(|path| path != ".")
 }
