@@ -2,9 +2,9 @@
 
 use super::cluster::{Cluster, Outcome, client, name};
 use super::counter::{Command, Counter, Reply};
-use super::follower::follower;
 use crate::error::Code;
 use crate::replica::Input;
+use crate::replica::sim::follower;
 use crate::types::NodeId;
 use quorate_proto::peer::{RaftMessage, StateHash};
 use raft::eraftpb::MessageType;
@@ -27,6 +27,40 @@ fn acknowledged_operations_survive_a_crash_of_all_nodes() {
     (0..3).for_each(|node| cluster.kill(node));
     (0..3).for_each(|node| cluster.start(node));
     assert_eq!(cluster.get("a"), 30);
+    cluster.assert_healthy();
+}
+
+/// Proves that a follower still receives entries after its acknowledgment has overtaken its earlier rejection, as it can when the
+/// follower reconnects.
+#[test]
+fn a_late_rejection_does_not_stall_a_follower() {
+    let mut cluster = Cluster::new(3, 21);
+    let leader = cluster.elect();
+    for _ in 0..5 {
+        cluster.execute(add());
+    }
+    cluster.run(200);
+    let peer = (leader + 1) % 3;
+    let from = NodeId(peer as u64 + 1);
+    let replica = cluster.nodes[leader].replica.as_ref().unwrap();
+    let (term, matched) = (replica.term(), replica.matched(from));
+    let message = RaftMessage {
+        kind: MessageType::MsgAppendResponse as u32,
+        from: from.0,
+        to: leader as u64 + 1,
+        term,
+        log_term: term,
+        index: matched,
+        reject: true,
+        reject_hint: matched - 2,
+        ..RaftMessage::default()
+    };
+    cluster.input(leader, Input::Unreachable(from));
+    cluster.input(leader, Input::Message { from, message });
+
+    cluster.execute(add());
+    cluster.run(500);
+    assert!(cluster.applied(peer) > matched, "the follower is stalled");
     cluster.assert_healthy();
 }
 
