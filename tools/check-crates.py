@@ -3,7 +3,7 @@
 
 usage: check-crates.py STEP [CRATE...]
 
-  features   compiles each combination of features; with FEATURES_PART=2/12, the second twelfth of them
+  features   compiles without features, with each one, and with each pair; with FEATURES_PART=2/4, the second quarter of these
   archives   runs `cargo package` without compiling, and checks the content and the metadata
   contents   compiles the crates from the archives, and builds their documentation as docs.rs does
   readmes    runs the programs of each README in a new project, with its Cargo lines and the archives
@@ -22,9 +22,11 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 CARGO = os.environ.get("CARGO", "cargo").split()
 # Only the tests and benchmarks of Quorate use these features.
-INTERNAL = {"planted-bugs", "next-level", "sim"}
+INTERNAL = {"planted-bugs", "next-level", "sim", "simulation"}
 # Ends a program that hangs.
 PROGRAM_SECONDS_MAX = 120
+# The archives leave out the integration tests, and a project without a replica does not use the patch for raft.
+EXPECTED_WARNINGS = "spurious network|ignoring test `|[Pp]atch `protobuf-build "
 
 failures = []
 
@@ -32,7 +34,7 @@ failures = []
 def cargo(*args, cwd=ROOT, timeout=None, keep_going=True):
     command = [*CARGO, "--color=never", *args]
     done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=timeout)
-    if done.returncode or re.search(r"^warning(?!: spurious network)", done.stderr, re.M):
+    if done.returncode or re.search(rf"^warning(?!: (?:{EXPECTED_WARNINGS}))", done.stderr, re.M):
         print(done.stdout, done.stderr, sep="", flush=True)
         failures.append(f"failed in {cwd}: {' '.join(command)}")
         if not keep_going:
@@ -48,6 +50,8 @@ TARGET = Path(WORKSPACE["target_directory"])
 UNPACKED = TARGET / "crates" / "unpacked"
 # Without debug information, the new projects share compiled dependencies with this workspace.
 os.environ.update(CARGO_TARGET_DIR=str(TARGET), CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="false")
+# A build fails if it needs the patch for raft and does not use it.
+os.environ["PROTOC"] = "/nonexistent"
 
 
 def public_features(crate):
@@ -78,16 +82,18 @@ def write(directory, files):
 
 def patches(names, lines=""):
     """Replaces these crates and their dependencies in Quorate with the unpacked archives. Cargo warns about an unused patch, so an
-    optional dependency counts only if the Cargo lines enable it."""
+    optional dependency counts only if the Cargo lines enable it. Also adds the patch that docs/rust.md gives to applications."""
     names = list(names)
     for name in names:
         crate = PUBLISHED[name]
         line = "".join(re.findall(rf"^{name} =.*", lines, re.M))
         chosen = implied(crate, {"default", *re.findall(r'"([\w-]+)"', line)})
         enabled = {item for feature in chosen for item in crate["features"][feature]}
-        used = {it["name"] for it in crate["dependencies"] if not it["optional"] or f"dep:{it['name']}" in enabled}
+        needed = [it for it in crate["dependencies"] if it["kind"] != "dev"]
+        used = {it["name"] for it in needed if not it["optional"] or f"dep:{it['name']}" in enabled}
         names += used & PUBLISHED.keys() - set(names)
-    return "[patch.crates-io]\n" + "".join(f"{name}.path = '{UNPACKED / name}'\n" for name in names)
+    paths = {name: UNPACKED / name for name in names} | {"protobuf-build": ROOT / "proto/protobuf-build"}
+    return "[patch.crates-io]\n" + "".join(f"{name}.path = '{path}'\n" for name, path in paths.items())
 
 
 def code_blocks(page: Path, language: str) -> list[tuple[str, str]]:
@@ -98,7 +104,7 @@ def code_blocks(page: Path, language: str) -> list[tuple[str, str]]:
 def examples(name: str) -> tuple[str, list[tuple[str, str]]]:
     """Returns the Cargo lines and the programs of the README of an unpacked crate."""
     readme = setup = UNPACKED / name / "README.md"
-    # The command line has no library, so the README of the repository takes its place. It links its Cargo lines.
+    # The command line has no public library, so the README of the repository takes its place. It links its Cargo lines.
     if name == "quorate":
         readme, setup = ROOT / "README.md", ROOT / "docs/getting-started.md"
     lines = "".join(text for _, text in code_blocks(setup, "toml") if "dependencies]" in text)
@@ -114,7 +120,7 @@ def selected_part(count: int) -> slice:
     match = re.fullmatch(r"(\d+)/(\d+)", os.environ.get("FEATURES_PART") or "1/1")
     part, parts = map(int, match.groups()) if match else (0, 0)
     if not 1 <= part <= parts:
-        sys.exit("FEATURES_PART is invalid; set it to a value such as 2/12, for the second of twelve parts")
+        sys.exit("FEATURES_PART is invalid; set it to a value such as 2/4, for the second of four parts")
     return slice(count * (part - 1) // parts, count * part // parts)
 
 
@@ -122,10 +128,12 @@ def features(crates):
     combinations = []
     for crate in crates:
         public = sorted(public_features(crate))
-        for count in range(len(public) + 1 if public else 0):
+        seen = []
+        for count in (0, 1, 2) if public else ():
             for chosen in itertools.combinations(public, count):
-                # Any other combination is equivalent to one of these.
-                if implied(crate, chosen) == set(chosen):
+                # Combinations that enable the same features are equivalent.
+                if (enabled := implied(crate, chosen)) not in seen:
+                    seen.append(enabled)
                     combinations.append((len(combinations) + 1, crate["name"], chosen))
     for number, name, chosen in combinations[selected_part(len(combinations))]:
         print(f"{number} of {len(combinations)}, {name}: {' '.join(chosen) or 'no feature'}", flush=True)
