@@ -1,6 +1,5 @@
 //! Links and file names in the Markdown pages.
 
-use quorate_core::error::{Code, Kind};
 use std::path::Path;
 
 /// The READMEs of published packages link to other pages through this address.
@@ -15,7 +14,7 @@ fn prose(page: &str) -> String {
         .join("\n")
 }
 
-pub(super) fn pages() -> impl Iterator<Item = String> {
+fn pages() -> impl Iterator<Item = String> {
     super::files("")
         .into_iter()
         .filter(|path| path.ends_with(".md"))
@@ -116,25 +115,4 @@ fn every_file_that_a_page_names_exists() {
         "these files do not exist:\n{}",
         missing.join("\n")
     );
-}
-
-#[test]
-fn every_error_code_is_documented() {
-    let page = super::read("docs/api.md");
-    for code in Code::ALL {
-        let outcome = match code.kind() {
-            Kind::Rejected => "rejected",
-            Kind::Retryable => "not done",
-            Kind::Unknown => "unknown",
-        };
-        let row = format!(
-            "| {} | `{}` | {outcome} |",
-            code.http_status(),
-            code.as_str()
-        );
-        assert!(
-            page.contains(&row),
-            "docs/api.md has no row that starts with {row}"
-        );
-    }
 }

@@ -1,25 +1,6 @@
-//! Checks that `make images` builds an image for each pattern, and puts no test build into an image.
+//! Checks that `make images` puts no test build into an image.
 
-use quorate_core::runtime::Pattern;
 use std::process::Command;
-
-#[test]
-fn each_pattern_has_an_image_with_its_ports() {
-    let script = super::read("deploy/images/build");
-    for pattern in Pattern::SERVED {
-        let mut ports = format!("{} {}", pattern.api_port(), pattern.ops_port());
-        if let Some(peer_port) = pattern.peer_port() {
-            ports = format!("{ports} {peer_port}");
-        }
-        let start = format!("{pattern}|quorate-{pattern}|");
-        let row = script.lines().find(|line| line.contains(&start));
-        assert_eq!(
-            row.and_then(|row| row.split('|').nth(4)),
-            Some(ports.as_str()),
-            "the ports of {pattern} in the table of deploy/images/build"
-        );
-    }
-}
 
 #[test]
 fn a_binary_with_test_hooks_is_rejected() {

@@ -1,16 +1,13 @@
-//! Checks rules for the files of the project that no compiler checks: links and file names in the docs, the wording,
-//! pure modules, and the contents of images.
+//! Checks rules for the files of the project that no compiler checks: links and file names in the docs, the boundaries of
+//! crates, pure modules, and the contents of images. It has no dependency, so that it runs before anything else is compiled.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod configuration;
+mod boundaries;
 mod docs;
 mod exports;
 mod images;
 mod layers;
-mod metrics;
-mod phrases;
 mod pure;
-mod sizes;
 
 use std::path::{Path, PathBuf};
 
