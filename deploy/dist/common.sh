@@ -7,9 +7,9 @@ TARGET=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 DIST=$TARGET/dist
 VERSION=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 IMAGES=(leader-election work-queue scatter-gather quorate)
-# The names of functions in the stored profile depend on this list, because it decides the features of all crates.
+# The names of functions in the recorded profile depend on this list, because it decides the features of all crates.
 PACKAGES=(-p quorate -p quorate-bench -p quorate-leader-election -p quorate-work-queue -p quorate-scatter-gather)
-STORED_PROFILE=deploy/dist/x86_64.proftext.gz
+RECORDED_PROFILE=$TARGET/dist-profile/x86_64.proftext.gz
 
 fail() { echo "$1" >&2; exit "${2:-1}"; }
 
