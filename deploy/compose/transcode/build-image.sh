@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds example/transcode:0.1.1 from ffmpeg of this host, the example in this repository, and the binary in
-# quorate/quorate:0.1.1 (`make images` first).
+# Builds example/transcode:0.1.2 from ffmpeg of this host, the example in this repository, and the binary in
+# quorate/quorate:0.1.2 (`make images` first).
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 tools/install-ffmpeg.sh
@@ -13,4 +13,4 @@ deploy/images/pack-host-files.sh "$context/rootfs.tar" \
 mkdir "$context/blobs"
 touch "$context/blobs/.keep"
 cp deploy/compose/transcode/Dockerfile "$context"
-deploy/images/docker-build --tag example/transcode:0.1.1 "$context"
+deploy/images/docker-build --tag example/transcode:0.1.2 "$context"

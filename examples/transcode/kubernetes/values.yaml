@@ -3,7 +3,7 @@ blobs:
   existingClaim: films
 workers:
   - name: transcode
-    image: example/transcode:0.1.1
+    image: example/transcode:0.1.2
     hasQuorate: true
     command: [/transcode, item]
     args: [--progress-total, /frames]
