@@ -19,15 +19,10 @@ struct Server {
 }
 
 impl Server {
-    /// Returns `None` if PostgreSQL cannot be installed.
-    async fn start() -> Option<Self> {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/install-postgres.sh");
-        let found = Command::new(script).output().await.unwrap();
-        if !found.status.success() {
-            return None;
-        }
+    async fn start() -> Self {
+        let initdb = quorate_harness::find_program("initdb");
         let server = Self {
-            programs: str::from_utf8(&found.stdout).unwrap().trim().into(),
+            programs: initdb.canonicalize().unwrap().with_file_name(""),
             // The path of a socket must be short, and TMPDIR may be closed to other users.
             dir: tempfile::tempdir_in("/tmp").unwrap(),
         };
@@ -39,7 +34,7 @@ impl Server {
             let output = server.pg_ctl(args).output().await.unwrap();
             assert!(output.status.success(), "{output:?}");
         }
-        Some(server)
+        server
     }
 
     fn pg_ctl(&self, args: &[&str]) -> Command {
@@ -137,12 +132,9 @@ impl AsyncStatements for &mut Psql {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn no_old_leader_passes_the_fence_at_any_isolation_level() {
-    let Some(server) = Server::start().await else {
-        let note = "PostgreSQL is missing; run tools/install-postgres.sh";
-        assert!(std::env::var_os("CI").is_none(), "{note}");
-        return eprintln!("skipped: {note}");
-    };
+    let server = Server::start().await;
     let (mut old, mut new) = (server.connect(), server.connect());
     let (low, high) = (FencingToken(1 << 52), FencingToken((1 << 52) + 1));
 

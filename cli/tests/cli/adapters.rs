@@ -4,6 +4,7 @@ use crate::chain::wait;
 use crate::health::page_with;
 use crate::support::{Dev, TIMEOUT, command, free_address, text, until};
 use quorate_core::runtime::healthcheck;
+use quorate_harness::find_program;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -11,7 +12,6 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
@@ -22,6 +22,8 @@ struct Adapted {
     dir: TempDir,
     ops: SocketAddr,
     child: Option<Child>,
+    /// The program that checks the format of each page of metrics.
+    promtool: Option<PathBuf>,
 }
 
 impl Adapted {
@@ -30,6 +32,7 @@ impl Adapted {
             dir: tempfile::tempdir().unwrap(),
             ops: free_address(),
             child: None,
+            promtool: None,
         };
         adapted.write("adapters.toml", config);
         adapted
@@ -77,13 +80,11 @@ impl Adapted {
         stdout.lines().map(parse).collect()
     }
 
-    /// Waits until the application's metrics contain a text, and checks their format.
+    /// Waits until the application's metrics contain a text.
     fn metrics_with(&self, expected: &str) -> String {
         let (status, page) = page_with(self.ops, "/app/metrics", expected);
         assert_eq!(status, 200);
-        static PROMTOOL: LazyLock<Option<String>> =
-            LazyLock::new(|| need(&["promtool", "promtool", "prometheus"]));
-        if let Some(promtool) = &*PROMTOOL {
+        if let Some(promtool) = &self.promtool {
             self.write("metrics", &page);
             let mut check = Command::new(promtool);
             check.stdin(File::open(self.path("metrics")).unwrap());
@@ -109,19 +110,6 @@ impl Drop for Adapted {
     }
 }
 
-/// Returns the path of a program from `tools/unpack-debian-program.sh`. Only outside CI, it may be missing.
-#[allow(clippy::print_stderr, reason = "a test")]
-pub(crate) fn need(args: &[&str]) -> Option<String> {
-    let mut need = Command::new(format!("{ROOT}/tools/unpack-debian-program.sh"));
-    let found = need.args(args).output().unwrap();
-    if !found.status.success() {
-        assert!(std::env::var_os("CI").is_none(), "{}", text(&found.stderr));
-        eprintln!("not checked: {}", text(&found.stderr));
-        return None;
-    }
-    Some(text(&found.stdout).trim().to_owned())
-}
-
 pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(format!("{ROOT}/{path}")).unwrap()
 }
@@ -143,13 +131,13 @@ fn dead_job(dev: &Dev) -> Value {
 }
 
 #[test]
+#[ignore = "needs nginx and promtool"]
 fn the_example_adapts_nginx() {
     assert_eq!(documented(0), read("examples/nginx/adapters.toml"));
-    let Some(program) = need(&["nginx", "nginx"]) else {
-        return;
-    };
+    let program = find_program("nginx").display().to_string();
     let (public, status) = (free_address(), free_address().to_string());
     let mut nginx = Adapted::new(&documented(0).replace("127.0.0.1:8081", &status));
+    nginx.promtool = Some(find_program("promtool"));
     let config = read("examples/nginx/nginx.conf")
         .replace("0.0.0.0:8080", &public.to_string())
         .replace("127.0.0.1:8081", &status)
@@ -181,8 +169,13 @@ fn the_example_adapts_nginx() {
 
 #[test]
 fn the_documented_configuration_serves_only_current_values() {
+    check_documented_configuration(None);
+}
+
+fn check_documented_configuration(promtool: Option<PathBuf>) {
     let statsd = free_address();
     let mut shop = Adapted::new(&documented(1).replace("127.0.0.1:8125", &statsd.to_string()));
+    shop.promtool = promtool;
     shop.start(&["adapt"]);
     assert_eq!(shop.health_with("No such file"), 503);
     shop.metrics_with("quorate_adapter_up{source=\"statsd\"} 0");
@@ -224,6 +217,10 @@ fn the_documented_configuration_serves_only_current_values() {
 
 #[test]
 fn a_sidecar_is_ready_while_its_application_hangs() {
+    check_hanging_application(None);
+}
+
+fn check_hanging_application(promtool: Option<PathBuf>) {
     let (dev, listen) = (Dev::start(), free_address().to_string());
     let (ops, closed) = (dev.ops, free_address());
     let mut app = Adapted::new(&format!(
@@ -240,6 +237,7 @@ fn a_sidecar_is_ready_while_its_application_hangs() {
         "--listen",
         &listen,
     ];
+    app.promtool = promtool;
     app.start(&[&sidecar[..], &["--", "sleep", "600"]].concat());
     let page = app.metrics_with("\ncode 200\n");
     for source in ["health", "closed", "missing"] {
@@ -358,9 +356,14 @@ fn a_configuration_that_cannot_work_prevents_the_start() {
 
 #[test]
 fn the_metrics_of_the_application_are_in_open_metrics_on_request() {
+    check_open_metrics(None);
+}
+
+fn check_open_metrics(promtool: Option<PathBuf>) {
     let config = "[status.a]\nfile = 'status'\nmetrics.orders_total.pointer = '/orders'";
     let mut adapted = Adapted::new(config);
     adapted.write("status", r#"{"orders":3}"#);
+    adapted.promtool = promtool;
     adapted.start(&["adapt"]);
     adapted.metrics_with("# TYPE orders_total counter");
 
@@ -377,4 +380,13 @@ fn the_metrics_of_the_application_are_in_open_metrics_on_request() {
         assert!(response.contains(expected), "{expected}: {response}");
     }
     assert!(response.ends_with("# EOF\n"), "{response}");
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn promtool_accepts_the_metrics_of_applications() {
+    let promtool = || Some(find_program("promtool"));
+    check_documented_configuration(promtool());
+    check_hanging_application(promtool());
+    check_open_metrics(promtool());
 }

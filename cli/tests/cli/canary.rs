@@ -3,8 +3,8 @@
 
 use crate::blobs::bucket::{Bucket, Fault, SECRET, TOKEN};
 use crate::support::{Dev, TIMEOUT, command, free_address, text};
-use quorate_harness::{Server, clean_command, temp_dir};
 use quorate_core::runtime::healthcheck;
+use quorate_harness::{Server, clean_command, temp_dir};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -139,11 +139,10 @@ fn no_secret_is_ever_printed() {
 }
 
 #[test]
+#[ignore = "needs moto"]
 fn no_secret_of_a_bucket_is_ever_printed() {
     // S3 quotes the request in some errors. Neither these nor the environment of a job's command reveal a secret.
-    let Some(bucket) = Bucket::new("canary") else {
-        return;
-    };
+    let bucket = Bucket::new("canary");
     let dev = Dev::start_in(
         &[],
         &[bucket.env(), vec![("RUST_LOG", "trace".into())]].concat(),

@@ -2,9 +2,9 @@
 //! if a process is paused or killed.
 
 use crate::support::{Dev, TIMEOUT, expect_exit, quorate, text, wait_for};
-use quorate_harness::clean_command;
 use quorate_core::clock;
 use quorate_core::runtime::healthcheck;
+use quorate_harness::clean_command;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader};
@@ -319,7 +319,9 @@ fn a_command_that_is_killed_within_its_lease_has_exited_by_itself() {
 
 /// Proves that a signal determines the exit code even if the renewals of the lease have not reached the supervisor.
 #[test]
+#[ignore = "needs Python"]
 fn a_signal_after_a_renewal_that_the_supervisor_has_missed_is_passed_on() {
+    quorate_harness::find_program("python3");
     let script = "echo pid $$ >&0; read deadline
         python3 -c 'import socket; socket.socket(fileno=0).shutdown(socket.SHUT_RD)'
         sleep 4; echo signal 9 >&0";

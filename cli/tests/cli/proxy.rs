@@ -1,6 +1,6 @@
 //! Event streams behind nginx, and during outages.
 
-use crate::adapters::{need, read};
+use crate::adapters::read;
 use crate::support::{Dev, TIMEOUT, free_address, quorate, send, text, until};
 use quorate_harness::{Server, clean_command};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -35,7 +35,7 @@ impl Listening {
     }
 
     /// Starts nginx with these locations, and otherwise its defaults.
-    fn nginx(program: &str, locations: &str) -> Self {
+    fn nginx(locations: &str) -> Self {
         let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
         let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
         let paths = paths.map(|it| format!("{it}_temp_path {it};")).concat();
@@ -44,7 +44,7 @@ impl Listening {
              http {{ access_log off; {paths} server {{ listen {address}; {locations} }} }}"
         );
         std::fs::write(dir.path().join("conf"), config).unwrap();
-        let mut command = Command::new(program);
+        let mut command = Command::new(quorate_harness::find_program("nginx"));
         command
             .args(["-e", "stderr", "-c", "conf", "-p"])
             .arg(dir.path());
@@ -80,10 +80,8 @@ fn receive(address: SocketAddr, path: &str, expected: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn all_event_streams_pass_nginx_with_its_defaults() {
-    let Some(program) = need(&["nginx", "nginx"]) else {
-        return;
-    };
     let dev = Dev::start();
     let (_, job) = send(
         dev.address,
@@ -112,7 +110,7 @@ fn all_event_streams_pass_nginx_with_its_defaults() {
     ] {
         until("ready", || send(address, "GET /v1/hints", "", b"").0 == 200);
         let locations = format!("location / {{ proxy_pass http://{address}; }}");
-        let nginx = Listening::nginx(&program, &locations);
+        let nginx = Listening::nginx(&locations);
         for (path, expected) in streams.iter().chain(&common) {
             assert!(receive(address, path, expected), "{path}");
             receive(nginx.address, path, expected);
@@ -152,17 +150,12 @@ fn an_event_source_retries_a_server_that_is_starting_and_a_script_gets_the_error
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn the_documented_proxy_passes_rejections_and_lets_an_event_source_wait_for_its_server() {
-    let Some(program) = need(&["nginx", "nginx"]) else {
-        return;
-    };
     let (dev, page) = (Dev::start(), read("docs/api.md"));
     let (_, block) = page.split_once("```nginx\n").unwrap();
     let locations = block.split("```").next().unwrap();
-    let nginx = Listening::nginx(
-        &program,
-        &locations.replace("http://127.0.0.1:7072", &dev.api),
-    );
+    let nginx = Listening::nginx(&locations.replace("http://127.0.0.1:7072", &dev.api));
     let get = |headers| send(nginx.address, "GET /v1/queues/none/events", headers, b"");
     assert_eq!(get(BROWSER).0, 404);
     drop(dev);

@@ -128,6 +128,8 @@ mod tests {
     fn a_blocked_runtime_is_logged_and_is_hung_only_after_the_limit() {
         let log = tempfile::NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+        // With only one subscriber, tracing disables the events that the thread of another test reaches first.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         let _logging = tracing::subscriber::set_default(subscriber.finish());
         let paused = || {
             Builder::new_current_thread()

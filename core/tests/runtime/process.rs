@@ -1,6 +1,6 @@
 //! Tests a real process: signals, exit codes, log lines on stdout, and the health check for images without a shell.
 //!
-//! The child process is this test program with the ignored test [`child`].
+//! The child process is this test program with only the first test, which then calls [`run_as_child`].
 
 use crate::node::free_address;
 use crate::runtime::harness::{HANG, get_from, ready, settings};
@@ -26,15 +26,11 @@ const REPEATS: &str = "repeats";
 /// It panics while earlier lines are still waiting.
 const PANICS: &str = "panics";
 
-#[test]
-#[ignore = "runs as the child process of the other tests"]
-fn child() {
-    let Ok(ops) = std::env::var("CHILD_OPS") else {
-        return;
-    };
+/// Runs a container, and exits the process.
+fn run_as_child(ops: &str) {
     let settings = settings(&[
         ("QUORATE_LISTEN", "127.0.0.1:0"),
-        ("QUORATE_OPS_LISTEN", &ops),
+        ("QUORATE_OPS_LISTEN", ops),
         ("QUORATE_SHUTDOWN_GRACE_MS", "600000"),
         ("QUORATE_LOG_FORMAT", "json"),
     ]);
@@ -86,9 +82,10 @@ fn child() {
 fn spawn(ops: SocketAddr, mode: &str) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args([
-            "runtime::process::child",
+            "runtime::process::sigterm_drains_and_exits_0_with_its_log_on_stdout",
             "--exact",
-            "--ignored",
+            // With one thread, the name of the test would precede the first line of the log.
+            "--test-threads=2",
             "--nocapture",
         ])
         .env("CHILD_OPS", ops.to_string())
@@ -122,6 +119,9 @@ fn signal(child: &Child, signal: Signal) {
 
 #[test]
 fn sigterm_drains_and_exits_0_with_its_log_on_stdout() {
+    if let Ok(ops) = std::env::var("CHILD_OPS") {
+        run_as_child(&ops);
+    }
     // The exit code after SIGTERM is 0, stdout contains JSON lines, and the health check reports the state before and
     // after the signal.
     let ops = free_address();

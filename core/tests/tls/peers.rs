@@ -263,6 +263,8 @@ async fn a_wrong_certificate_is_logged_when_its_file_changes() {
     let subscriber = tracing_subscriber::fmt()
         .with_writer(std::sync::Mutex::new(log.reopen().unwrap()))
         .finish();
+    // With only one subscriber, tracing disables the events that the thread of another test reaches first.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let _logged = tracing::subscriber::set_default(subscriber);
     // The tasks of the node then run on this thread, which has the subscriber.
     quorate_core::clock::use_tokio_time();

@@ -1,6 +1,6 @@
 //! Proves that every overlay in deploy/kubernetes renders, that the Kubernetes API accepts each object (it would
 //! silently ignore a misspelled field), and that each object follows our rules for operators.
-#![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test")]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 mod api;
 mod policy;
@@ -18,6 +18,7 @@ const UNCHECKED: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "needs kubectl"]
 fn every_object_matches_the_kubernetes_api() {
     let mut unchecked = BTreeSet::new();
     for (overlay, objects) in render::overlays() {
@@ -45,6 +46,7 @@ fn every_object_matches_the_kubernetes_api() {
 }
 
 #[test]
+#[ignore = "needs kubectl"]
 fn every_object_keeps_the_rules() {
     for (overlay, objects) in render::overlays() {
         let broken = policy::broken(&objects);
@@ -53,10 +55,8 @@ fn every_object_keeps_the_rules() {
 }
 
 #[test]
+#[ignore = "needs kubectl"]
 fn the_canary_has_its_own_tag_after_the_image_is_renamed() {
-    if !render::has_kubectl() {
-        return;
-    }
     let copy = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let files = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes");
     assert!(
@@ -107,12 +107,9 @@ fn autoscalers_use_the_queue_and_the_slots_of_the_workers() {
 
 /// Proves that the checks can fail: each rule is broken once in a valid pod, and the message names it.
 #[test]
+#[ignore = "needs kubectl"]
 fn a_broken_rule_is_named() {
-    let rendered = render::overlays();
-    if rendered.is_empty() {
-        return;
-    }
-    let (_, objects) = rendered
+    let (_, objects) = render::overlays()
         .into_iter()
         .find(|(overlay, _)| overlay == "work-queue")
         .unwrap();

@@ -4,23 +4,8 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
-/// Whether kubectl is installed. Prints a note if it is not.
-pub(crate) fn has_kubectl() -> bool {
-    let is_installed = Command::new("kubectl").arg("help").output().is_ok();
-    if !is_installed {
-        assert!(std::env::var_os("CI").is_none(), "kubectl is missing");
-        eprintln!(
-            "not checked: kubectl is missing (apt-get install kubernetes-client, or see docs/kustomize.md)"
-        );
-    }
-    is_installed
-}
-
-/// Returns every overlay with its objects, or none without kubectl.
+/// Returns every overlay with its objects.
 pub(crate) fn overlays() -> Vec<(String, Vec<Value>)> {
-    if !has_kubectl() {
-        return Vec::new();
-    }
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("kubernetes/overlays");
     let mut overlays: Vec<_> = std::fs::read_dir(&dir)
         .unwrap()
@@ -42,11 +27,11 @@ pub(crate) fn overlays() -> Vec<(String, Vec<Value>)> {
 
 /// Returns the objects of one overlay.
 pub(crate) fn render(dir: &Path) -> Vec<Value> {
-    let output = Command::new("kubectl")
+    let output = Command::new(quorate_harness::find_program("kubectl"))
         .arg("kustomize")
         .arg(dir)
         .output()
-        .expect("it was there before the first overlay");
+        .unwrap();
     assert!(
         output.status.success(),
         "{}: {}",

@@ -67,18 +67,27 @@ async fn truthful_without_a_shard() {
     }
 }
 
-/// Proves that a plain file server can be a shard next to the others. Uses the one of Python if it is installed.
+/// The file that a foreign leaf serves.
+const FOUND: &str = r#"{"hits":[{"id":"foreign","score":99.0}],"facets":{"MIT":1},"total":1}"#;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_leaf() {
-    let documents = corpus::own();
-    let file = r#"{"hits":[{"id":"foreign","score":99.0}],"facets":{"MIT":1},"total":1}"#;
+    check_foreign_leaf(plain_server(FOUND.to_owned()).port()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
+async fn the_file_server_of_python_as_a_leaf() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("found.json"), file).unwrap();
+    std::fs::write(dir.path().join("found.json"), FOUND).unwrap();
     let python = python(dir.path());
-    let url = match &python {
-        Some(python) => format!("http://127.0.0.1:{}/found.json", python.port),
-        None => format!("http://{}/found.json", plain_server(file.to_owned())),
-    };
+    check_foreign_leaf(python.port).await;
+}
+
+/// Proves that a plain file server can be a shard next to the others.
+async fn check_foreign_leaf(port: u16) {
+    let documents = corpus::own();
+    let url = format!("http://127.0.0.1:{port}/found.json");
     let fleet = Fleet::start(&documents, PolicySpec::All, &[url])
         .await
         .unwrap();
@@ -104,14 +113,14 @@ impl Drop for Python {
     }
 }
 
-fn python(dir: &std::path::Path) -> Option<Python> {
+fn python(dir: &std::path::Path) -> Python {
     let mut child = Command::new("python3")
         .args(["-u", "-m", "http.server", "-b", "127.0.0.1", "0", "-d"])
         .arg(dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
-        .ok()?;
+        .expect("python3 is missing; run make setup");
     let mut line = String::new();
     let stdout = child.stdout.take().unwrap();
     std::io::BufReader::new(stdout)
@@ -120,10 +129,10 @@ fn python(dir: &std::path::Path) -> Option<Python> {
     // "Serving HTTP on 127.0.0.1 port 40123 (http://127.0.0.1:40123/) ..."
     let port = line.split(' ').skip_while(|word| *word != "port").nth(1);
     let port = port.and_then(|port| port.parse().ok());
-    Some(Python {
+    Python {
         port: port.unwrap_or_else(|| panic!("no port in {line:?}")),
         child,
-    })
+    }
 }
 
 /// A file server like Python's http.server: one thread, HTTP/1.0, and one connection per request.

@@ -3,9 +3,9 @@
 
 use super::cluster::{Cluster, get_json};
 use crate::load::Load;
-use crate::sim::Rng;
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::lock;
+use quorate_harness::Rng;
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::{PASSWORD, Postgres};
 use quorate_work_queue::{JobFilter, Queue};
@@ -53,14 +53,15 @@ struct World {
 }
 
 impl PostgresChaos {
-    /// Runs the load and the faults, and returns a summary. Does nothing if PostgreSQL cannot be installed.
+    /// Runs the load and the faults, and returns a summary.
     ///
     /// # Errors
     /// A job is lost or completed twice, a committed row is not exactly one job, or the queue does not recover.
+    ///
+    /// # Panics
+    /// PostgreSQL is missing.
     pub async fn run(&self) -> Result<String> {
-        let Some(primary) = Postgres::new().await else {
-            return Ok("not checked".to_owned());
-        };
+        let primary = Postgres::new().await;
         let orders =
             "CREATE TABLE orders (number bigint PRIMARY KEY); GRANT INSERT ON orders TO app";
         primary.sql(orders).await;

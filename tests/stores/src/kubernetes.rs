@@ -8,7 +8,6 @@ use quorate_core::tls::certs::CertificateAuthority;
 use quorate_store_kubernetes::KubernetesStore;
 use serde_json::json;
 use std::fs;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -53,22 +52,22 @@ pub struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// Starts the servers. Returns `None` and prints a note if their programs are missing.
+    /// Starts the servers.
     ///
     /// # Panics
-    /// The servers do not start, or the programs are missing and `CI` is set.
-    pub async fn new() -> Option<Self> {
+    /// The servers do not start, or the programs are missing.
+    pub async fn new() -> Self {
         let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/kube/tools");
         let tools = std::env::var_os("KUBE_TOOLS").map_or(default, PathBuf::from);
         let programs = tools.join("bin");
         let names = ["etcd", "kube-apiserver", "kube-scheduler", "kubectl"];
-        if let Some(name) = names.iter().find(|it| !programs.join(it).exists()) {
-            let note = format!("{name} is missing; run `tests/kube/cluster tools`");
-            assert!(std::env::var_os("CI").is_none(), "{note}");
-            let _ = writeln!(std::io::stderr(), "not checked: Leases, because {note}");
-            return None;
+        for name in names {
+            assert!(
+                programs.join(name).exists(),
+                "{name} is missing; run make setup"
+            );
         }
-        Some(Self::create(programs).await.expect("Kubernetes starts"))
+        Self::create(programs).await.expect("Kubernetes starts")
     }
 
     async fn create(programs: PathBuf) -> Result<Self> {

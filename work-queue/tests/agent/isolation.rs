@@ -28,8 +28,23 @@ async fn a_command_inherits_only_what_the_configuration_names() {
     assert!(found.iter().all(|line| allowed.contains(line)), "{log}");
 }
 
-/// Proves that a command can run as another user, who can use its files and no others. Only root can do this.
+/// Proves that an agent with another user for its commands starts if and only if it runs as root.
 #[tokio::test]
+async fn only_root_can_choose_another_user() {
+    let mut bench = Bench::new(10_000, "true");
+    std::fs::set_permissions(bench.dir.path(), std::fs::Permissions::from_mode(0o711)).unwrap();
+    bench.config.user = Some("65533:65533".parse::<User>().unwrap());
+    if rustix::process::geteuid().is_root() {
+        assert!(matches!(bench.one(job("")).await, Settlement::Complete(_)));
+    } else {
+        let error = bench.start().await.unwrap();
+        assert!(matches!(error, Err(StartError::User)));
+    }
+}
+
+/// Proves that a command can run as another user, who can use its files and no others.
+#[tokio::test]
+#[ignore = "needs root"]
 async fn a_command_can_run_as_another_user() {
     let mut bench = Bench::new(
         10_000,
@@ -39,11 +54,10 @@ async fn a_command_can_run_as_another_user() {
     // The command must be able to open its script.
     std::fs::set_permissions(bench.dir.path(), std::fs::Permissions::from_mode(0o711)).unwrap();
     bench.config.user = Some("65533:65533".parse::<User>().unwrap());
-    if !rustix::process::geteuid().is_root() {
-        let error = bench.start().await.unwrap();
-        assert!(matches!(error, Err(StartError::User)));
-        return;
-    }
+    assert!(
+        rustix::process::geteuid().is_root(),
+        "run this test as root"
+    );
     let blobs = Blobs::open(bench.config.blobs.as_deref().unwrap()).unwrap();
     let input = blobs.put("in", Bytes::from("b")).await.unwrap();
     let settlement = bench

@@ -1,6 +1,6 @@
 //! Proves that no process of a command outlives its job or its lease.
 
-use super::{Bench, failure, file, job};
+use super::{Bench, file, job};
 use quorate_work_queue::machine::Settlement;
 use std::path::Path;
 use std::time::Duration;
@@ -112,9 +112,9 @@ async fn daemons_end_with_their_command() {
     }
 }
 
-/// Proves that a daemon ends with its command although it continues in a new process all the time, if the host has control
-/// groups for this.
+/// Proves that a daemon ends with its command although it continues in a new process all the time.
 #[tokio::test]
+#[ignore = "needs a writable cgroup v2"]
 async fn a_daemon_cannot_outrun_its_end_in_a_control_group() {
     let bench = Bench::new(
         10_000,
@@ -124,10 +124,11 @@ async fn a_daemon_cannot_outrun_its_end_in_a_control_group() {
         setsid sh "$dir/hop"
         while ! test -s "$dir/hop.count"; do sleep 0.01; done"#,
     );
-    match bench.one(job("")).await {
-        Settlement::Complete(_) => {}
-        other => return assert_eq!(failure(other).exit_code, Some(75)),
-    }
+    let settlement = bench.one(job("")).await;
+    assert!(
+        matches!(settlement, Settlement::Complete(_)),
+        "exit code 75 means that this user cannot create a control group: {settlement:?}"
+    );
     let hops = || std::fs::metadata(bench.path("hop.count")).unwrap().len();
     let last = hops();
     tokio::time::sleep(Duration::from_millis(300)).await;

@@ -33,10 +33,9 @@ fn keys(bucket: &Bucket) -> Vec<String> {
 
 /// Proves that a backup of several parts appears only if it is whole, and that it is restored over connections that break.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "needs moto"]
 async fn a_backup_passes_through_a_bucket_whole_or_not_at_all() {
-    let Some(bucket) = Bucket::new("backup") else {
-        return;
-    };
+    let bucket = Bucket::new("backup");
     let mut old = Nodes::new("work-queue", 1);
     old.start_all(&[]);
     let jobs = Jobs::create(&old, 150);
@@ -131,10 +130,9 @@ async fn a_backup_passes_through_a_bucket_whole_or_not_at_all() {
 
 /// Proves that a schedule removes only old backups and abandoned uploads of its own cluster, and that bad settings are reported.
 #[test]
+#[ignore = "needs moto"]
 fn a_schedule_keeps_its_newest_backups_in_a_bucket() {
-    let Some(bucket) = Bucket::new("schedule") else {
-        return;
-    };
+    let bucket = Bucket::new("schedule");
     let mut nodes = Nodes::new("leader-election", 1);
     let start = |nodes: &mut Nodes, url: &str| {
         let env = bucket.env();
@@ -213,10 +211,8 @@ fn a_schedule_keeps_its_newest_backups_in_a_bucket() {
         (Service::Google, "gs-backup"),
         (Service::Azure, "az-backup"),
     ];
-    for bucket in others
-        .into_iter()
-        .filter_map(|(it, name)| Bucket::of(it, name))
-    {
+    for (service, name) in others {
+        let bucket = Bucket::of(service, name);
         let folder = bucket.url() + "/";
         let taken = run(
             &bucket,

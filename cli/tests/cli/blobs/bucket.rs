@@ -36,20 +36,19 @@ impl Server {
     }
 }
 
-/// `None` if this host has no Python.
+/// `None` if it has not started. A panic here would hide the reason from all tests but the first.
 static SERVER: LazyLock<Option<Server>> = LazyLock::new(|| {
     let mut child = Command::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../tools/run-s3-server.sh"
     ))
-    .arg(concat!(env!("CARGO_TARGET_TMPDIR"), "/moto"))
     .stdin(Stdio::piped())
     .stdout(Stdio::piped())
     .spawn()
     .unwrap();
     let (mut values, mut port) = (BufReader::new(child.stdout.take().unwrap()), String::new());
     if values.read_line(&mut port).unwrap() == 0 {
-        assert!(child.wait().unwrap().success(), "the S3 server has failed");
+        child.wait().unwrap();
         return None;
     }
     let (port, process) = (port.trim().parse().unwrap(), Mutex::new((child, values)));
@@ -94,14 +93,16 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    /// Creates a bucket of S3, whose name no other test uses. Returns `None` if the test must be skipped.
-    pub(crate) fn new(name: &'static str) -> Option<Self> {
+    /// Creates a bucket of S3, whose name no other test uses.
+    pub(crate) fn new(name: &'static str) -> Self {
         Self::of(Service::S3, name)
     }
 
     /// Like [`Bucket::new`], for any service.
-    pub(crate) fn of(service: Service, name: &'static str) -> Option<Self> {
-        let server = SERVER.as_ref()?;
+    pub(crate) fn of(service: Service, name: &'static str) -> Self {
+        let server = SERVER
+            .as_ref()
+            .expect("the S3 server does not start; run make setup");
         let server = match service {
             Service::S3 => server.port.into(),
             Service::Google => server.python("serve(app=stand_ins.google(application))"),
@@ -124,7 +125,7 @@ impl Bucket {
             proxy,
         };
         bucket.python("s3.create_bucket(Bucket=BUCKET)");
-        Some(bucket)
+        bucket
     }
 
     /// Returns the URL of a store in this bucket. Its keys begin with `p/`.

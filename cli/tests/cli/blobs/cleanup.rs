@@ -146,29 +146,26 @@ fn a_directory_is_cleaned() {
 }
 
 #[test]
+#[ignore = "needs moto"]
 fn a_bucket_is_cleaned() {
-    let Some(bucket) = Bucket::new("cleanup") else {
-        return;
-    };
+    let bucket = Bucket::new("cleanup");
     only_unused_files_of_the_cluster_are_deleted(&Site::start(bucket.env()), || bucket.open());
 }
 
 #[test]
+#[ignore = "needs moto"]
 fn the_stand_ins_for_google_and_azure_are_cleaned() {
     for (service, name) in [(Service::Google, "gs-gc"), (Service::Azure, "az-gc")] {
-        let Some(bucket) = Bucket::of(service, name) else {
-            return;
-        };
+        let bucket = Bucket::of(service, name);
         only_unused_files_of_the_cluster_are_deleted(&Site::start(bucket.env()), || bucket.open());
     }
 }
 
 /// Proves that the upload of a killed process is discarded, and that a collector that is killed in a deletion does no harm.
 #[test]
+#[ignore = "needs moto"]
 fn an_incomplete_upload_is_discarded_even_if_a_collector_is_killed() {
-    let Some(bucket) = Bucket::new("incomplete") else {
-        return;
-    };
+    let bucket = Bucket::new("incomplete");
     let site = Site::start(bucket.env());
     site.json(&["blobs", "configure", "--interval", "off", "--keep", "0s"]);
     std::fs::write(site.dev.path("a +&%20"), content((8 << 20) + 1, 0)).unwrap();

@@ -28,6 +28,7 @@ fn issued(head: &str) -> Option<&'static str> {
 
 /// Proves for each issuer that its first failure is retried, and that its refusal is named with the status and without a secret.
 #[test]
+#[ignore = "needs moto"]
 fn an_outage_of_an_issuer_is_retried_and_a_refusal_is_named() {
     let site = Site::start(Vec::new());
     std::fs::write(site.dev.path("in"), "x").unwrap();
@@ -45,9 +46,7 @@ fn an_outage_of_an_issuer_is_retried_and_a_refusal_is_named() {
         (Service::Azure, "secret", secret.as_str(), "Entra ID"),
         (Service::Azure, "managed", "", "managed identity of Azure"),
     ] {
-        let Some(bucket) = Bucket::of(service, name) else {
-            return;
-        };
+        let bucket = Bucket::of(service, name);
         let submit = || {
             let mut command = site.command(&["submit", "q", "--glob", "in"]);
             command.envs(bucket.addresses()).env("RUST_LOG", "trace");
@@ -81,6 +80,7 @@ fn an_outage_of_an_issuer_is_retried_and_a_refusal_is_named() {
 
 /// Proves that the key of a service account of Google and the key of an account of Azure sign requests without an issuer.
 #[test]
+#[ignore = "needs moto"]
 fn a_key_needs_no_issuer() {
     let site = Site::start(Vec::new());
     std::fs::write(site.dev.path("in"), "x").unwrap();
@@ -92,9 +92,7 @@ fn a_key_needs_no_issuer() {
             "authorization: SharedKey account:",
         ),
     ] {
-        let Some(bucket) = Bucket::of(service, name) else {
-            return;
-        };
+        let bucket = Bucket::of(service, name);
         let account = bucket.python("stand_ins.service_account()");
         std::fs::write(site.dev.path("account.json"), account.to_string()).unwrap();
         let mut submit = site.command(&["submit", "q", "--glob", "in"]);

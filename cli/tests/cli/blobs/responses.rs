@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 
 /// Proves that no request counts as done after a status of 200 with another body than its own.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn each_response_must_contain_its_document() {
-    let Some(bucket) = Bucket::new("documents") else {
-        return;
-    };
+    let bucket = Bucket::new("documents");
     let blobs = bucket.open();
     let truncated = "<?xml version=\"1.0\"?><CompleteMultipartUploadResult><Location>";
     for (n, body) in ["", "<?xml version=\"1.0\"?>\n  ", truncated, PAGE]
@@ -53,10 +52,9 @@ async fn each_response_must_contain_its_document() {
 
 /// Proves that a command runs once although its outputs are refused for a while.
 #[test]
+#[ignore = "needs moto"]
 fn outputs_wait_for_space_and_for_new_credentials() {
-    let Some(bucket) = Bucket::new("refused") else {
-        return;
-    };
+    let bucket = Bucket::new("refused");
     let mut refusals = vec![
         Fault::Error(507, "XMinioStorageFull"),
         Fault::Error(403, "QuotaExceeded"),
@@ -78,10 +76,9 @@ fn outputs_wait_for_space_and_for_new_credentials() {
 
 /// Proves that a completion is not repeated after a conflict, and that the next write begins a new upload.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn a_conflict_ends_an_upload() {
-    let Some(bucket) = Bucket::new("conflict") else {
-        return;
-    };
+    let bucket = Bucket::new("conflict");
     let blobs = bucket.open();
     bucket.inject(|head| {
         if head.starts_with("POST") && head.contains("uploadId") {
@@ -101,10 +98,9 @@ async fn a_conflict_ends_an_upload() {
 
 /// Proves that a refusal names the remedy that fits its request.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn a_refusal_names_its_remedy() {
-    let Some(bucket) = Bucket::new("remedies") else {
-        return;
-    };
+    let bucket = Bucket::new("remedies");
     let blobs = bucket.open();
     let stored = blobs.put("a", "x".into()).await.unwrap();
     bucket.inject(|_| Fault::Error(403, "AccessDenied"));

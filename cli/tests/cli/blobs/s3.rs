@@ -11,10 +11,9 @@ use serde_json::{Value, json};
 /// Proves that inputs, outputs, checkpoints and logs pass through a bucket for the command line, the agent and REST, and that
 /// another client reads the same bytes.
 #[test]
+#[ignore = "needs moto"]
 fn the_files_of_a_job_pass_through_a_bucket() {
-    let Some(bucket) = Bucket::new("jobs") else {
-        return;
-    };
+    let bucket = Bucket::new("jobs");
     let site = Site::start(bucket.env());
     std::fs::write(site.dev.path("a +%ü?.in"), content(100_000, 1)).unwrap();
     let id = site.submit(&["q", "--glob", "*.in"]);
@@ -86,10 +85,9 @@ fn the_files_of_a_job_pass_through_a_bucket() {
 
 /// Proves that a killed upload leaves no file, that the next one sends only the missing part, and a third one nothing.
 #[test]
+#[ignore = "needs moto"]
 fn an_upload_continues_after_its_process_was_killed() {
-    let Some(bucket) = Bucket::new("killed") else {
-        return;
-    };
+    let bucket = Bucket::new("killed");
     let site = Site::start(bucket.env());
     // moto dates each upload to 2010, so one that a cleanup has seen would be too old to continue.
     site.json(&["blobs", "configure", "--interval", "off"]);
@@ -132,10 +130,9 @@ fn an_upload_continues_after_its_process_was_killed() {
 
 /// Proves that exactly one of two writers of a name wins, with one request and with parts, and that the file is the winner's.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn one_of_two_racing_writers_wins() {
-    let Some(bucket) = Bucket::new("race") else {
-        return;
-    };
+    let bucket = Bucket::new("race");
     let (one, two) = (bucket.open(), bucket.open());
     for size in [10, (8 << 20) + 1] {
         let name = format!("quorate/c/{size}");
@@ -152,10 +149,9 @@ async fn one_of_two_racing_writers_wins() {
 
 /// Proves that each request survives errors, damage, and the loss of its response, and that a download continues where it ended.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn transfers_survive_a_failing_store() {
-    let Some(bucket) = Bucket::new("failing") else {
-        return;
-    };
+    let bucket = Bucket::new("failing");
     let blobs = bucket.open();
     for size in [1_000_000, (8 << 20) + 1] {
         let mut tries = std::collections::BTreeMap::<String, usize>::new();
@@ -202,10 +198,9 @@ async fn transfers_survive_a_failing_store() {
 /// Proves that a slow store and an outage charge no attempt, although the queue has a stall timer, that the outputs of a finished
 /// command wait for the store, and that the worker leases nothing meanwhile.
 #[test]
+#[ignore = "needs moto"]
 fn work_pauses_while_the_store_is_down() {
-    let Some(bucket) = Bucket::new("outage") else {
-        return;
-    };
+    let bucket = Bucket::new("outage");
     let mut site = Site::start(bucket.env());
     let settings = br#"{"max_attempts":1,"stall_ms":4000}"#;
     assert!(site.http("PUT /v1/queues/q", settings).0 < 300);
@@ -250,10 +245,9 @@ fn work_pauses_while_the_store_is_down() {
 
 /// Proves that the progress of a command is reported while its checkpoint waits for the store.
 #[test]
+#[ignore = "needs moto"]
 fn a_checkpoint_that_cannot_be_stored_does_not_stall_its_attempt() {
-    let Some(bucket) = Bucket::new("checkpoint") else {
-        return;
-    };
+    let bucket = Bucket::new("checkpoint");
     let site = Site::start(bucket.env());
     let settings = br#"{"max_attempts":1,"stall_ms":4000}"#;
     assert!(site.http("PUT /v1/queues/q", settings).0 < 300);
@@ -280,10 +274,9 @@ fn a_checkpoint_that_cannot_be_stored_does_not_stall_its_attempt() {
 
 /// Proves that the library moves large values through a bucket, and that a listing has all pages and the exact names.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn the_library_stores_values_and_lists_a_prefix() {
-    let Some(bucket) = Bucket::new("library") else {
-        return;
-    };
+    let bucket = Bucket::new("library");
     let blobs = bucket.open();
     let queue = Queue::in_memory().await.unwrap().blobs(blobs.clone());
     let upper =
@@ -313,10 +306,9 @@ async fn the_library_stores_values_and_lists_a_prefix() {
 
 /// Proves that `doctor` finds a store that cannot be used, and that a private certificate authority must be named.
 #[test]
+#[ignore = "needs moto"]
 fn the_doctor_examines_the_store() {
-    let Some(bucket) = Bucket::new("doctor") else {
-        return;
-    };
+    let bucket = Bucket::new("doctor");
     let site = Site::start(bucket.env());
     let path = |name| site.dev.path(name).to_str().unwrap().to_owned();
     let certs = run(&[
@@ -368,10 +360,9 @@ fn the_doctor_examines_the_store() {
 
 /// Measures the conditions that the test server enforces, for the table in docs/blobs.md.
 #[test]
+#[ignore = "needs moto"]
 fn the_test_server_enforces_the_documented_conditions() {
-    let Some(bucket) = Bucket::new("conditions") else {
-        return;
-    };
+    let bucket = Bucket::new("conditions");
     let call = |call: &str, rest: &str| {
         bucket.python(&format!("s3.{call}(Bucket=BUCKET, Key='k', {rest})"))
     };

@@ -88,6 +88,17 @@ fn certs_reports_which_files_are_written_and_which_are_kept() {
 
 #[test]
 fn certs_renews_all_certificates_of_an_existing_authority_and_keeps_their_owners() {
+    check_renewal(None);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_renewed_key_of_another_user_keeps_its_owner() {
+    check_renewal(Some(65532));
+}
+
+/// Renews certificates after giving a key to `owner`.
+fn check_renewal(owner: Option<u32>) {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -104,8 +115,7 @@ fn certs_renews_all_certificates_of_an_existing_authority_and_keeps_their_owners
     assert!(certs(0, "--host a").contains("also valid for b"));
 
     let key = dir.join("api.key");
-    // Only root may do this.
-    let _ = std::os::unix::fs::chown(&key, Some(65532), Some(65532));
+    std::os::unix::fs::chown(&key, owner, owner).expect("run this test as root");
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o640)).unwrap();
     let access = || {
         key.metadata()

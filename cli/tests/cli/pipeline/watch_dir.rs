@@ -74,10 +74,9 @@ fn a_watched_file_starts_one_run_even_after_a_restart_and_the_retention_of_the_r
 }
 
 #[test]
+#[ignore = "needs moto"]
 fn objects_start_runs_whether_or_not_they_are_in_the_blob_store() {
-    let Some(bucket) = Bucket::new("watched") else {
-        return;
-    };
+    let bucket = Bucket::new("watched");
     let emit = stage("emit", "map", &[], r#"cp "$WORK_INPUT_DIR"/* "$out/items""#);
     let read = stage(
         "read",
@@ -131,10 +130,9 @@ fn objects_start_runs_whether_or_not_they_are_in_the_blob_store() {
 
 /// Proves that the run for one version of an object does not receive the next version, which would then be processed twice.
 #[test]
+#[ignore = "needs moto"]
 fn an_object_that_is_replaced_before_its_download_is_added_to_one_run() {
-    let Some(bucket) = Bucket::new("overwritten").map(Arc::new) else {
-        return;
-    };
+    let bucket = Arc::new(Bucket::new("overwritten"));
     let put = |body| format!("s3.put_object(Bucket=BUCKET, Key='in/a', Body=b'{body}')['ETag']");
     bucket.python(&put(1));
     let mut writer = Some(Arc::clone(&bucket));

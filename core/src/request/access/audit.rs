@@ -161,6 +161,8 @@ mod tests {
         let subscriber = tracing_subscriber::fmt()
             .with_writer(Mutex::new(log.reopen().unwrap()))
             .finish();
+        // With only one subscriber, tracing disables the events that the thread of another test reaches first.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         tracing::subscriber::with_default(subscriber, || {
             let (caller, object) = (RequestContext::default(), "a\n".repeat(1000));
             let never = std::future::pending::<Result<(), Error>>();

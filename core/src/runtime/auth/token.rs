@@ -138,6 +138,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), ONE).unwrap();
         std::fs::set_permissions(file.path(), Permissions::from_mode(0o644)).unwrap();
+        // With only one subscriber, tracing disables the events that the thread of another test reaches first.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         tracing::subscriber::with_default(subscriber, || {
             let tokens = Tokens::open(file.path()).unwrap();
             std::fs::write(file.path(), TWO).unwrap();

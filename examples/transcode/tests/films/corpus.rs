@@ -67,14 +67,14 @@ impl Film {
         std::fs::write(dir.join("text.srt"), cue).unwrap();
         if self.steps[0].contains("cover.png") {
             let cover = "-f lavfi -i color=red:s=32x32 -frames:v 1";
-            assert!(make(cover, &dir.join("cover.png")));
+            make(cover, &dir.join("cover.png"));
         }
         let (source, previous) = (dir.join(self.name), dir.join("previous"));
         for step in &self.steps {
             let _first = std::fs::rename(&source, &previous);
             let step = step.replace("IN", previous.to_str().unwrap());
             let step = step.replace("DIR/", &format!("{}/", dir.display()));
-            assert!(make(&step, &source), "{}", self.name);
+            make(&step, &source);
         }
         if self.name == "rotated.mp4" {
             rotate(&source);
@@ -93,7 +93,7 @@ impl Film {
 
     /// Returns what is wrong with the result for these options.
     fn fault(&self, source: &Path, options: &str) -> Option<String> {
-        let result = split_with(&tools()?, source, settings_with(options))
+        let result = split_with(&tools(), source, settings_with(options))
             .and_then(|work| Ok((work.finish(false)?, work)));
         let fault = match result {
             Err(Failure::Unreadable(text))
@@ -135,9 +135,6 @@ impl Film {
 
 /// Transcodes each film with the options that `options` returns for its number.
 fn transcode_all(options: impl Fn(usize) -> Vec<String>) {
-    if tools().is_none() {
-        return;
-    }
     let mut faults = Vec::new();
     for (number, film) in corpus().iter().enumerate() {
         let dir = tempfile::tempdir().unwrap();
@@ -149,6 +146,7 @@ fn transcode_all(options: impl Fn(usize) -> Vec<String>) {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn each_film_gives_the_right_result() {
     transcode_all(|_| vec!["--package mp4".to_owned()]);
 }

@@ -1,5 +1,6 @@
 //! Creates films, and runs the steps of the pipeline on them without a queue.
 
+pub(crate) use crate::programs::tools;
 use clap::{Args as _, FromArgMatches as _};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -16,17 +17,16 @@ pub(crate) const PICTURE: &str = "-f lavfi -i testsrc2=s=160x96:r=25:d=3";
 pub(crate) const SOUND: &str = "-f lavfi -i sine=frequency=440:sample_rate=48000:duration=3";
 pub(crate) const SHORT: &str = "-f lavfi -i testsrc2=s=160x96:r=25:d=0.4";
 
-pub(crate) fn tools() -> Option<Tools> {
-    let tools = Tools::locate();
-    if let Err(reason) = &tools {
-        eprintln!("skipped: {reason}");
-    }
-    tools.ok()
+/// Returns a command that runs ffmpeg or ffprobe.
+pub(crate) fn program(name: &str) -> Command {
+    let mut command = Command::new(name);
+    command.env("PATH", crate::programs::search_path());
+    command
 }
 
 /// Returns the major version of the installed ffmpeg. A build without a number counts as the newest.
 pub(crate) fn ffmpeg_version() -> u32 {
-    let version = tools().unwrap().version().unwrap();
+    let version = tools().version().unwrap();
     let major = version.trim_start_matches('n').split('.').next().unwrap();
     major.parse().unwrap_or(u32::MAX)
 }
@@ -38,20 +38,21 @@ pub(crate) fn settings_with(options: &str) -> Settings {
     Settings::from_arg_matches(&command.get_matches_from(args.split_whitespace())).unwrap()
 }
 
-/// Creates a film with these ffmpeg arguments. Returns false if this ffmpeg does not have the encoder.
-pub(crate) fn make(args: &str, output: &Path) -> bool {
-    Command::new("ffmpeg")
+/// Creates a film with these ffmpeg arguments.
+pub(crate) fn make(args: &str, output: &Path) {
+    let made = program("ffmpeg")
         .args(["-v", "error", "-nostdin", "-y"])
         .args(args.split_whitespace())
         .arg(output)
-        .status()
-        .unwrap()
-        .success()
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&made.stderr);
+    assert!(made.status.success(), "ffmpeg {args}: {errors}");
 }
 
 /// Returns what ffprobe prints for these entries.
 pub(crate) fn show(film: &Path, entries: &str) -> String {
-    let output = Command::new("ffprobe")
+    let output = program("ffprobe")
         .args([
             "-v",
             "error",
@@ -195,37 +196,32 @@ impl Work {
 }
 
 /// Transcodes the film that `args` create. All checks must pass.
-pub(crate) fn transcode(args: &str, name: &str) -> Option<Work> {
-    tools()?;
+pub(crate) fn transcode(args: &str, name: &str) -> Work {
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join(name);
-    if !make(args, &source) {
-        eprintln!("skipped: this ffmpeg cannot make {name}");
-        return None;
-    }
-    Some(transcode_with(&source, ""))
+    make(args, &source);
+    transcode_with(&source, "")
 }
 
 /// Creates a film in a directory that has subtitles, a font and a cover. `DIR` in `args` is this directory.
-pub(crate) fn source(args: &str, name: &str) -> Option<(tempfile::TempDir, PathBuf)> {
-    tools()?;
+pub(crate) fn source(args: &str, name: &str) -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let cue = "1\n00:00:01,200 --> 00:00:02,000\nGrüße\n";
     std::fs::write(dir.path().join("text.srt"), cue).unwrap();
     std::fs::write(dir.path().join("font.ttf"), "a font").unwrap();
     if args.contains("cover.png") {
         let cover = "-f lavfi -i color=red:s=32x32 -frames:v 1";
-        assert!(make(cover, &dir.path().join("cover.png")));
+        make(cover, &dir.path().join("cover.png"));
     }
     let source = dir.path().join(name);
     let args = args.replace("DIR", dir.path().to_str().unwrap());
-    assert!(make(&args, &source));
-    Some((dir, source))
+    make(&args, &source);
+    (dir, source)
 }
 
 /// Transcodes a film with these options. All checks must pass.
 pub(crate) fn transcode_with(source: &Path, options: &str) -> Work {
-    let work = split_with(&tools().unwrap(), source, settings_with(options)).unwrap();
+    let work = split_with(&tools(), source, settings_with(options)).unwrap();
     let checks = work.finish(false).unwrap();
     assert!(
         verify::all_passed(&checks),
@@ -236,7 +232,7 @@ pub(crate) fn transcode_with(source: &Path, options: &str) -> Work {
 
 /// Returns the reason for which a film is refused with these options.
 pub(crate) fn refusal(source: &Path, options: &str) -> String {
-    let result = split_with(&tools().unwrap(), source, settings_with(options));
+    let result = split_with(&tools(), source, settings_with(options));
     result.err().expect(options).to_string()
 }
 

@@ -34,14 +34,13 @@ impl Drop for Leaf {
 }
 
 impl Scene {
-    fn new() -> Option<Self> {
-        crate::fixture::tools()?;
+    fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let scene = Self { dir };
         fs::create_dir(scene.path("films")).unwrap();
         let options = "-c:v libx264 -preset veryfast -g 35 -sc_threshold 0 -movflags faststart";
         scene.ffmpeg(&format!("-filter_complex {FILM} {options} films/film.mp4"));
-        Some(scene)
+        scene
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -50,7 +49,7 @@ impl Scene {
 
     /// Runs the real ffmpeg and returns its log.
     fn ffmpeg(&self, args: &str) -> String {
-        let mut command = Command::new("ffmpeg");
+        let mut command = crate::fixture::program("ffmpeg");
         command.args(["-nostdin", "-y"]).args(args.split(' '));
         let output = command.current_dir(&self.dir).output().unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -60,7 +59,7 @@ impl Scene {
     /// Returns the command with an ffmpeg that first runs `cases` of a shell `case` on its arguments.
     fn transcode(&self, cases: &str) -> Command {
         let bin = tempfile::tempdir_in(&self.dir).unwrap().keep();
-        let path = std::env::var("PATH").unwrap();
+        let path = crate::programs::search_path();
         let script =
             format!("#!/bin/sh\nPATH='{path}'\ncase \"$*\" in {cases} esac\nexec ffmpeg \"$@\"\n");
         fs::write(bin.join("ffmpeg"), script).unwrap();
@@ -152,8 +151,9 @@ fn assert_near(value: &Value, expected: f64, tolerance: f64) {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_timeline_does_not_depend_on_the_ranges_and_a_second_run_uses_the_cache() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     let whole = scene.inspect("", "films/film.mp4", 0);
     assert_events(&whole, 0);
     let log = scene.ffmpeg("-i films/film.mp4 -vn -af ebur128 -f null -");
@@ -190,8 +190,9 @@ fn the_timeline_does_not_depend_on_the_ranges_and_a_second_run_uses_the_cache() 
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn other_containers_with_a_late_start_have_the_same_events() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     // AAC starts one frame before the picture.
     for (film, sound, start_ms) in [("film.ts", "copy", 21), ("film.mkv", "flac", 0)] {
         scene.ffmpeg(&format!(
@@ -204,8 +205,9 @@ fn other_containers_with_a_late_start_have_the_same_events() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_slow_leaf_and_a_dead_leaf_do_not_change_the_result() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     let dead = scene.leaf("films", "");
     let dead_url = dead.url.clone();
     // Whichever leaf first receives the second range hangs, so only a hedge can complete it.
@@ -227,8 +229,9 @@ fn a_slow_leaf_and_a_dead_leaf_do_not_change_the_result() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn failures_and_the_deadline_leave_exactly_their_ranges_missing() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     let args = "films/film.mp4 --range-seconds 4";
     let failing = format!("{SECOND_RANGE}) echo bad luck >&2; exit 1;;");
     let failed = scene.inspect(&failing, args, 75);
@@ -261,8 +264,9 @@ fn failures_and_the_deadline_leave_exactly_their_ranges_missing() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_end_of_a_truncated_film_is_missing_and_not_frozen() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     let film = fs::read(scene.path("films/film.mp4")).unwrap();
     fs::write(scene.path("short.mp4"), &film[..film.len() - 5_000]).unwrap();
     let timeline = scene.inspect("", "short.mp4 --range-seconds 6", 75);
@@ -271,8 +275,9 @@ fn the_end_of_a_truncated_film_is_missing_and_not_frozen() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_time_after_the_last_picture_is_not_frozen() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     let cue = "1\n00:00:01,000 --> 00:00:05,000\nText\n";
     fs::write(scene.path("text.srt"), cue).unwrap();
     let still = "-f lavfi -i smptebars=160x90:r=10:d=2.5";
@@ -291,8 +296,9 @@ fn the_time_after_the_last_picture_is_not_frozen() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_leaf_reads_nothing_outside_its_directory() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     let secret = scene.path("secret.mp4");
     fs::rename(scene.path("films/film.mp4"), &secret).unwrap();
     std::os::unix::fs::symlink(&secret, scene.path("films/link.mp4")).unwrap();
@@ -317,8 +323,9 @@ fn a_leaf_reads_nothing_outside_its_directory() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_leaf_fetches_a_film_with_range_requests() {
-    let Some(scene) = Scene::new() else { return };
+    let scene = Scene::new();
     // The index is at the end, so the film cannot be read without range requests.
     scene.ffmpeg("-i films/film.mp4 -c copy remote.mp4");
     let runtime = tokio::runtime::Runtime::new().unwrap();

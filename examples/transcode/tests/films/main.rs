@@ -1,13 +1,15 @@
 //! Proves that films of many kinds can be split, encoded in chunks, joined and verified, with the real ffmpeg and
-//! without a queue. The tests print a note and do nothing if ffmpeg is not installed.
+//! without a queue.
 
-#![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test")]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 mod corpus;
 mod fixture;
 mod inspect;
 mod matroska;
 mod mp4;
+#[path = "../programs/mod.rs"]
+mod programs;
 mod properties;
 mod results;
 mod sound;
@@ -17,7 +19,6 @@ use fixture::{
     transcode,
 };
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use transcode::ffmpeg::{Failure, probe};
 use transcode::film::recipe::Recipe;
 use transcode::film::settings::Settings;
@@ -25,8 +26,9 @@ use transcode::film::tracks::Selection;
 use transcode::film::{encode, plan_film, split, test_film, verify};
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_test_film_keeps_flash_and_beep_together() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("it's a test.mp4");
     test_film::make(&tools, 3, &source).unwrap();
@@ -42,15 +44,15 @@ fn the_test_film_keeps_flash_and_beep_together() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn h264_with_b_frames_sound_and_edit_list() {
     let args = format!("{PICTURE} {SOUND} -c:v libx264 -preset ultrafast -g 25 -bf 3 -c:a aac");
-    let Some(Work { plan, .. }) = transcode(&args, "film.mp4") else {
-        return;
-    };
+    let Work { plan, .. } = transcode(&args, "film.mp4");
     assert_eq!(plan.chunks.len(), 3);
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn h264_with_open_groups() {
     let args = format!(
         "{PICTURE} -c:v libx264 -preset ultrafast -bf 3 -x264-params open-gop=1:keyint=25:b-adapt=0"
@@ -60,6 +62,7 @@ fn h264_with_open_groups() {
 
 /// Proves that pictures are not lost if a decoder starts within the film.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn h264_with_a_short_open_group_at_its_end_or_with_refreshed_parts() {
     let picture = "-f lavfi -i testsrc2=s=160x96:r=25:d=2.04 -c:v libx264 -preset veryfast";
     for parameters in [
@@ -71,6 +74,7 @@ fn h264_with_a_short_open_group_at_its_end_or_with_refreshed_parts() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn hevc_with_open_groups() {
     let args = format!(
         "{PICTURE} -c:v libx265 -preset fast -x265-params keyint=25:min-keyint=25:open-gop=1:bframes=4:b-adapt=0:log-level=error"
@@ -79,12 +83,11 @@ fn hevc_with_open_groups() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn mpeg_2_with_open_groups_and_sound_that_starts_with_an_offset() {
     let args =
         format!("{PICTURE} -itsoffset 0.4 {SOUND} -c:v mpeg2video -g 12 -bf 2 -b:v 1M -c:a mp2");
-    let Some(Work { plan, .. }) = transcode(&args, "film.ts") else {
-        return;
-    };
+    let Work { plan, .. } = transcode(&args, "film.ts");
     let overlap = plan
         .chunks
         .windows(2)
@@ -97,32 +100,32 @@ fn mpeg_2_with_open_groups_and_sound_that_starts_with_an_offset() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn mpeg_4_in_avi_with_a_coarse_time_base() {
     let args = format!("{PICTURE} {SOUND} -c:v mpeg4 -g 25 -bf 2 -c:a mp2");
     transcode(&args, "film.avi");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_film_rate_that_matroska_rounds_to_milliseconds() {
     let args =
         "-f lavfi -i testsrc2=s=160x96:r=24000/1001:d=3 -c:v libx264 -preset ultrafast -g 24 -bf 2";
-    let Some(Work { plan, .. }) = transcode(args, "film.mkv") else {
-        return;
-    };
+    let Work { plan, .. } = transcode(args, "film.mkv");
     assert_eq!(plan.constant_rate, "24000/1001".parse().ok());
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_variable_frame_rate() {
     let args = "-f lavfi -i testsrc2=s=160x96:r=60:d=3,select='gt(random(1)\\,0.6)' -fps_mode vfr -c:v libx264 -preset ultrafast -g 24 -bf 2";
-    let Some(Work { plan, .. }) = transcode(args, "film.mp4") else {
-        return;
-    };
+    let Work { plan, .. } = transcode(args, "film.mp4");
     assert_eq!(plan.constant_rate, None);
     assert!(plan.chunks.len() > 1);
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn vp9_in_webm_with_opus() {
     let args = format!(
         "{PICTURE} {SOUND} -c:v libvpx-vp9 -g 25 -deadline realtime -cpu-used 8 -c:a libopus"
@@ -131,12 +134,13 @@ fn vp9_in_webm_with_opus() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_film_of_odd_size_that_stands_on_its_side() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.mov");
     let args = "-f lavfi -i testsrc2=s=161x97:r=25:d=1 -c:v mjpeg -pix_fmt yuvj444p";
-    assert!(make(args, &source));
+    make(args, &source);
     fixture::rotate(&source);
     let work = split_film(&tools, &source).unwrap();
     let checks = work.finish(false).unwrap();
@@ -144,18 +148,18 @@ fn a_film_of_odd_size_that_stands_on_its_side() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_single_group_is_a_single_chunk() {
     let args = format!("{PICTURE} -c:v libx264 -preset ultrafast -g 9999 -sc_threshold 0");
-    let Some(Work { plan, .. }) = transcode(&args, "film.mp4") else {
-        return;
-    };
+    let Work { plan, .. } = transcode(&args, "film.mp4");
     assert_eq!(plan.chunks.len(), 1);
 }
 
 /// Proves that a damaged chunk counts as invalid input, so that the queue does not retry it.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_damaged_chunk_is_unreadable() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.mp4");
     test_film::make(&tools, 3, &source).unwrap();
@@ -170,8 +174,9 @@ fn a_damaged_chunk_is_unreadable() {
 
 /// Proves that the plan decodes all frames unless each packet is a frame and each key frame resets the decoder.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn only_plain_h264_is_planned_from_its_packets() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     for (options, name, from_packets) in [
         ("", "plain.mp4", true),
@@ -190,7 +195,7 @@ fn only_plain_h264_is_planned_from_its_packets() {
     ] {
         let source = dir.path().join(name);
         let args = format!("{PICTURE} -c:v libx264 -preset veryfast -g 25 {options}");
-        assert!(make(&args, &source), "{name}");
+        make(&args, &source);
         let film = probe::read_for_plan(&tools, &source, &Selection::default()).unwrap();
         assert_eq!(film.from_packets, from_packets, "{name}");
     }
@@ -198,12 +203,13 @@ fn only_plain_h264_is_planned_from_its_packets() {
 
 /// Proves that a film is rejected for damage between its key frames, although the decoder returns all frames.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_encoder_finds_the_damage_that_the_packets_do_not_show() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.mp4");
     let args = format!("{PICTURE} -c:v libx264 -preset veryfast -g 25");
-    assert!(make(&args, &source));
+    make(&args, &source);
     let packets = show(&source, "packet=size,pos");
     let numbers: Vec<usize> = packets.split(' ').map(|it| it.parse().unwrap()).collect();
     let mut bytes = std::fs::read(&source).unwrap();
@@ -224,16 +230,17 @@ fn the_encoder_finds_the_damage_that_the_packets_do_not_show() {
 fn make_with_late_b_frames(options: &str, output: &Path) {
     let args = format!("{PICTURE} -c:v libx264 -preset ultrafast -g 25");
     let [first, second, list] = ["1.ts", "2.ts", "list"].map(|it| output.with_file_name(it));
-    assert!(make(&args, &first));
-    assert!(make(&format!("{args} -bf 3 {options}"), &second));
+    make(&args, &first);
+    make(&format!("{args} -bf 3 {options}"), &second);
     std::fs::write(&list, "file 1.ts\nfile 2.ts\n").unwrap();
     let concat = format!("-f concat -i {} -c copy", list.display());
-    assert!(make(&concat, output));
+    make(&concat, output);
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn b_frames_can_start_within_a_film() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     for name in ["film.mkv", "film.mp4"] {
         let source = dir.path().join(name);
@@ -246,8 +253,9 @@ fn b_frames_can_start_within_a_film() {
 
 /// Proves that a film is rejected if a later part states the times of decoding as those of the display.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_encoder_finds_times_that_contradict_the_order_of_the_pictures() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let (source, settings) = (dir.path().join("film.mp4"), settings_with(""));
     make_with_late_b_frames("-bsf:v setts=pts=DTS", &source);
@@ -265,8 +273,9 @@ fn the_encoder_finds_times_that_contradict_the_order_of_the_pictures() {
 
 /// Proves that the checks can fail: with two swapped chunks, with a missing chunk, and with delayed sound.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_film_joined_wrongly_does_not_pass() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.mp4");
     test_film::make(&tools, 3, &source).unwrap();
@@ -286,6 +295,7 @@ fn a_film_joined_wrongly_does_not_pass() {
 const GRADIENT: &str = "-f lavfi -i gradients=s=160x96:r=25:d=0.4:c0=black:c1=white:x0=0:y0=0:x1=159:y1=0:speed=0.00001";
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn other_ranges_and_pixel_formats_are_converted_with_their_labels() {
     let lossless = "-c:v libx264 -preset ultrafast -qp 1";
     for (args, name) in [
@@ -308,9 +318,7 @@ fn other_ranges_and_pixel_formats_are_converted_with_their_labels() {
             "410.avi",
         ),
     ] {
-        let Some(work) = transcode(&args, name) else {
-            continue;
-        };
+        let work = transcode(&args, name);
         // An unknown range is limited.
         let seen = show(&work.film(), "stream=pix_fmt,color_range");
         assert!(
@@ -321,6 +329,7 @@ fn other_ranges_and_pixel_formats_are_converted_with_their_labels() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn labels_that_stay_true_are_kept() {
     let sound = "-f lavfi -i sine=d=0.4";
     let args = format!(
@@ -329,9 +338,7 @@ fn labels_that_stay_true_are_kept() {
          -metadata artist=me -metadata:s:a language=ger"
     );
     let source = "film.mov";
-    let Some(work) = transcode(&args, source) else {
-        return;
-    };
+    let work = transcode(&args, source);
     let film = work.film();
     for (entries, expected) in [
         ("stream=sample_aspect_ratio", "16:15"),
@@ -352,6 +359,7 @@ fn labels_that_stay_true_are_kept() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_display_and_the_brightness_of_an_hdr_film_are_kept() {
     let colors = "colorprim=bt2020:transfer=smpte2084:colormatrix=bt2020nc";
     let display = "G(13250,34500)B(7500,3000)R(34000,16000)WP(15635,16450)L(10000000,50)";
@@ -359,15 +367,15 @@ fn the_display_and_the_brightness_of_an_hdr_film_are_kept() {
         "{SHORT} -pix_fmt yuv420p10le -c:v libx265 -preset ultrafast -x265-params \
          log-level=none:keyint=25:{colors}:master-display={display}:max-cll=1000,400"
     );
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.mkv");
-    assert!(make(&args, &source));
+    make(&args, &source);
     for codec in ["h264", "hevc", "av1"] {
         let work = split_with(&tools, &source, settings_with(&format!("--codec {codec}"))).unwrap();
         let checks = work.finish(false).unwrap();
         assert!(verify::all_passed(&checks), "{codec}: {checks:#?}");
-        let headers = Command::new("ffmpeg")
+        let headers = crate::fixture::program("ffmpeg")
             .args(["-nostdin", "-v", "trace", "-i"])
             .arg(work.film())
             .args(["-c", "copy", "-bsf:v", "trace_headers", "-frames:v", "1"])
@@ -398,6 +406,7 @@ fn the_display_and_the_brightness_of_an_hdr_film_are_kept() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn chapters_are_kept() {
     let dir = tempfile::tempdir().unwrap();
     let list = dir.path().join("chapters");
@@ -408,14 +417,12 @@ fn chapters_are_kept() {
         "{PICTURE} -f ffmetadata -i {} -map 0 -map_chapters 1 -c:v libx264 -preset ultrafast -g 25",
         list.display()
     );
-    let Some(work) = transcode(&args, "film.mkv") else {
-        return;
-    };
+    let work = transcode(&args, "film.mkv");
     let film = work.film();
     let shown = show(&film, "chapter=start_time,end_time:chapter_tags=title");
     assert_eq!(shown, "0.000000 1.500000 a=b; 1.500000 3.000000 Ende");
     let source = dir.path().join("film.mkv");
-    assert!(make(&format!("{args} -metadata:s:v CAMERA=A"), &source));
+    make(&format!("{args} -metadata:s:v CAMERA=A"), &source);
     let work = split_with(&work.tools, &source, settings_with("--package hls")).unwrap();
     assert!(failed(&work.finish(false).unwrap()).is_empty());
     for name in ["chapters.json", "tags.json"] {
@@ -425,12 +432,13 @@ fn chapters_are_kept() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_mirrored_and_rotated_film_is_shown_upright() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.mp4");
     let args = "-vf setsar=16/15 -c:v libx264 -preset ultrafast";
-    assert!(make(&format!("{SHORT} {args}"), &source));
+    make(&format!("{SHORT} {args}"), &source);
     let mut bytes = std::fs::read(&source).unwrap();
     let header = bytes.windows(4).position(|name| name == b"tkhd").unwrap();
     let matrix = [[0, 1 << 16, 0], [1 << 16, 0, 0], [0, 0, 1_i32 << 30]];
@@ -449,17 +457,17 @@ fn a_mirrored_and_rotated_film_is_shown_upright() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn interlaced_films_that_cannot_keep_their_fields_are_deinterlaced() {
     let args = format!("{SHORT} -vf crop=160:90,setfield=tff -c:v prores_ks -flags +ilme+ildct");
-    let Some(work) = transcode(&args, "film.mov") else {
-        return;
-    };
+    let work = transcode(&args, "film.mov");
     assert_eq!(show(&work.film(), "stream=field_order"), "progressive");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_film_can_change_its_size() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let (source, part) = (dir.path().join("film.ts"), dir.path().join("part.ts"));
     let mut both = Vec::new();
@@ -467,7 +475,7 @@ fn a_film_can_change_its_size() {
         let args = format!(
             "-f lavfi -i testsrc2=s={size}:r=25:d=0.4 -c:v mpeg2video -output_ts_offset {start}"
         );
-        assert!(make(&args, &part));
+        make(&args, &part);
         both.extend(std::fs::read(&part).unwrap());
     }
     std::fs::write(&source, both).unwrap();
@@ -476,34 +484,32 @@ fn a_film_can_change_its_size() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_last_picture_is_displayed_as_long_as_in_the_source() {
     let dir = tempfile::tempdir().unwrap();
     let (even, held) = (dir.path().join("even.mp4"), dir.path().join("held.mp4"));
     let hold = "setts=duration=if(eq(N\\,9)\\,2/TB\\,DURATION)";
-    if tools().is_none()
-        || !make(&format!("{SHORT} -c:v libx264 -bf 0"), &even)
-        || !make(
-            &format!("-i {} -c copy -bsf:v {hold}", even.display()),
-            &held,
-        )
-    {
-        return;
-    }
+    make(&format!("{SHORT} -c:v libx264 -bf 0"), &even);
+    make(
+        &format!("-i {} -c copy -bsf:v {hold}", even.display()),
+        &held,
+    );
     for name in ["film.mp4", "film.mkv"] {
-        let work = transcode(&format!("-i {} -c copy", held.display()), name).unwrap();
+        let work = transcode(&format!("-i {} -c copy", held.display()), name);
         let length: f64 = show(&work.film(), "format=duration").parse().unwrap();
         assert!((length - 2.36).abs() < 0.05, "{name}: {length}");
     }
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn an_incomplete_upload_is_rejected_unless_it_is_accepted() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     for name in ["film.mp4", "film.mkv", "film.ts", "film.flv", "film.avi"] {
         let source = dir.path().join(name);
         let args = "-f lavfi -i testsrc2=s=160x90:r=25:d=2 -f lavfi -i sine=d=2 -c:v libx264 -preset ultrafast -movflags +faststart";
-        assert!(make(args, &source));
+        make(args, &source);
         plan_film(&tools, &source, &Settings::default()).expect(name);
         let whole = std::fs::read(&source).unwrap();
         std::fs::write(&source, &whole[..whole.len() * 6 / 10]).unwrap();
@@ -524,49 +530,44 @@ fn an_incomplete_upload_is_rejected_unless_it_is_accepted() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn an_incomplete_film_keeps_the_frames_that_the_decoder_delays() {
     let args = "-f lavfi -i testsrc2=s=160x90:r=12:d=2 -g 12 -movflags +faststart";
-    let Some((_dir, film)) = fixture::source(args, "film.mp4") else {
-        return;
-    };
+    let (_dir, film) = fixture::source(args, "film.mp4");
     let whole = std::fs::read(&film).unwrap();
     for tenths in [4, 8] {
         std::fs::write(&film, &whole[..whole.len() * tenths / 10]).unwrap();
-        let work = split_film(&tools().unwrap(), &film).unwrap();
+        let work = split_film(&tools(), &film).unwrap();
         let checks = work.finish(true).unwrap();
         assert!(verify::all_passed(&checks), "{tenths}: {checks:#?}");
     }
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn only_a_damaged_film_can_differ_in_the_picture_of_its_last_packet() {
     let failures = |white_frame: u32, is_cut| {
         let coding = "-c:v libx264 -preset ultrafast";
-        let (_dir, film) = fixture::source(&format!("{} {coding}", fixture::SHORT), "film.ts")?;
-        let work = split_film(&tools()?, &film).unwrap();
+        let (_dir, film) = fixture::source(&format!("{} {coding}", fixture::SHORT), "film.ts");
+        let work = split_film(&tools(), &film).unwrap();
         work.finish(true).unwrap();
         // The source changes after the film is made, and can end with the first byte of a further packet.
         let white = format!("-vf drawbox=c=white:t=fill:enable=eq(n\\,{white_frame})");
-        assert!(make(
-            &format!("{} {white} {coding} -y", fixture::SHORT),
-            &film
-        ));
+        make(&format!("{} {white} {coding} -y", fixture::SHORT), &film);
         let mut bytes = std::fs::read(&film).unwrap();
         bytes.extend(bool::then_some(is_cut, 0x47));
         std::fs::write(&film, bytes).unwrap();
-        Some(failed(&work.verify(true).unwrap()).contains(&"pictures"))
+        failed(&work.verify(true).unwrap()).contains(&"pictures")
     };
     let seen = [(9, true), (9, false), (8, true)].map(|(frame, is_cut)| failures(frame, is_cut));
-    assert!(
-        seen == [false, true, true].map(Some) || tools().is_none(),
-        "{seen:?}"
-    );
+    assert_eq!(seen, [false, true, true]);
 }
 
 /// Proves that a recording can start anywhere, and that damage after its first frame is still detected.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_recording_can_start_within_a_group_of_pictures() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.ts");
     for codec in [
@@ -574,9 +575,7 @@ fn a_recording_can_start_within_a_group_of_pictures() {
         "-c:v libx264 -preset veryfast -x264-params open-gop=1:keyint=24:b-adapt=0",
         "-c:v libx265 -preset ultrafast -x265-params open-gop=1:keyint=24:bframes=4:log-level=none",
     ] {
-        if !make(&format!("{PICTURE} {SOUND} {codec}"), &source) {
-            continue;
-        }
+        make(&format!("{PICTURE} {SOUND} {codec}"), &source);
         let whole = std::fs::read(&source).unwrap();
         let mut recording = whole[whole.len() / 8..].to_vec();
         std::fs::write(&source, &recording).unwrap();
@@ -598,13 +597,14 @@ fn a_recording_can_start_within_a_group_of_pictures() {
 /// Proves that a disturbance of a broadcast is detected, although the decoder reports no error. Joined recordings have
 /// the same sign, but all pictures.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn missing_packets_of_a_broadcast_are_detected() {
     const PACKET_BYTES: usize = 188;
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.ts");
     let args = format!("{PICTURE} -c:v libx264 -preset ultrafast -g 25");
-    assert!(make(&args, &source));
+    make(&args, &source);
     let mut stream = std::fs::read(&source).unwrap();
     let middle = stream.len() / PACKET_BYTES / 2 * PACKET_BYTES;
     stream.drain(middle..middle + 60 * PACKET_BYTES);
@@ -616,16 +616,17 @@ fn missing_packets_of_a_broadcast_are_detected() {
 
 /// Proves that films in AVI files are complete, although these contain empty packets and few display times.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn avi_files_with_b_frames_and_dropped_frames() {
     for codec in ["-c:v libx264 -bf 3", "-c:v libxvid -bf 2", "-c:v utvideo"] {
         let args = format!("{PICTURE} {SOUND} {codec} -g 25");
-        if let Some(work) = transcode(&args, "film.avi") {
-            assert!(work.plan.chunks.len() > 1, "{codec}");
-        }
+        let work = transcode(&args, "film.avi");
+        assert!(work.plan.chunks.len() > 1, "{codec}");
     }
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn codecs_that_no_container_for_chunks_supports() {
     let sound = "-f lavfi -i sine=d=0.4:r=44100";
     for (codecs, name) in [
@@ -638,9 +639,7 @@ fn codecs_that_no_container_for_chunks_supports() {
         ),
         ("-c:v apng -an", "film.apng"),
     ] {
-        let Some(work) = transcode(&format!("{SHORT} {sound} {codecs}"), name) else {
-            continue;
-        };
+        let work = transcode(&format!("{SHORT} {sound} {codecs}"), name);
         assert_eq!(work.audio.is_empty(), codecs.contains("-an"), "{name}");
     }
 }

@@ -3,7 +3,6 @@
 use crate::fixture::{SHORT, needs_drop, refusal, show, source, transcode_with};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use transcode::film::appearance::Crop;
 
 fn element(id: u32, content: impl AsRef<[u8]>) -> Vec<u8> {
@@ -43,17 +42,18 @@ struct Film {
 }
 
 impl Film {
-    fn write(self) -> Option<(tempfile::TempDir, PathBuf)> {
+    fn write(self) -> (tempfile::TempDir, PathBuf) {
         let args = format!(
             "{SHORT} -c:v libvpx-vp9 -deadline realtime -g 1 {}",
             self.options
         );
-        let (dir, frames) = source(&args, "frames.ivf")?;
+        let (dir, frames) = source(&args, "frames.ivf");
         let frames = fs::read(frames).unwrap();
         let (mut rest, mut cluster) = (&frames[32..], element(0xe7, [0]));
         while let Some((head, data)) = rest.split_first_chunk::<12>() {
             let frame;
-            (frame, rest) = data.split_at(u32::from_le_bytes(*head.first_chunk()?) as usize);
+            (frame, rest) =
+                data.split_at(u32::from_le_bytes(*head.first_chunk().unwrap()) as usize);
             let time = (u16::from(head[4]) * 40).to_be_bytes();
             let block = element(0xa1, [&[0x81][..], &time, &[0], frame].concat());
             cluster.extend(parent(0xa0, [block, self.block.clone()]));
@@ -91,13 +91,13 @@ impl Film {
         let header = element(0x1a45_dfa3, element(0x4282, "matroska"));
         let film = dir.path().join("film.mkv");
         fs::write(&film, [header, segment].concat()).unwrap();
-        Some((dir, film))
+        (dir, film)
     }
 }
 
 /// Returns the color in each corner of the first picture of a film that has a red, a green, a blue and a white quarter.
 fn corners(film: &Path) -> String {
-    let mut command = Command::new("ffmpeg");
+    let mut command = crate::fixture::program("ffmpeg");
     command.args(["-v", "error", "-i"]).arg(film);
     let options = "-frames:v 1 -vf format=gbrp,scale=8:8:flags=area -pix_fmt rgb24 -f rawvideo -";
     let pixels = command.args(options.split(' ')).output().unwrap().stdout;
@@ -112,6 +112,7 @@ fn corners(film: &Path) -> String {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_crop_and_the_rotation_are_applied() {
     // Black margins of 32 columns on the left and 32 lines at the bottom.
     let options = "-vf drawbox=c=black:t=fill,drawbox=32:0:64:32:red:fill,drawbox=96:0:64:32:lime:fill,\
@@ -134,9 +135,7 @@ fn the_crop_and_the_rotation_are_applied() {
             video: video.concat(),
             ..Film::default()
         };
-        let Some((_dir, film)) = film.write() else {
-            return;
-        };
+        let (_dir, film) = film.write();
         let work = transcode_with(&film, "");
         let seen = show(&work.film(), "stream=width,height,sample_aspect_ratio");
         assert_eq!((&*seen, &*corners(&work.film())), (size, expected));
@@ -144,17 +143,18 @@ fn the_crop_and_the_rotation_are_applied() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_margins_are_removed_once_also_from_larger_pictures() {
     let filter = Crop::new([160, 96], [0, 8, 0, 8]).unwrap().filter();
     for (size, expected) in [("320:192", "320 176"), ("160:80", "160 80")] {
         let args = format!("{SHORT} -vf scale={size},{filter} -frames:v 1");
-        if let Some((_dir, film)) = source(&args, "picture.png") {
-            assert_eq!(show(&film, "stream=width,height"), expected);
-        }
+        let (_dir, film) = source(&args, "picture.png");
+        assert_eq!(show(&film, "stream=width,height"), expected);
     }
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn repeated_tags_levels_and_languages_are_kept() {
     let level = |number| element(0x63c0, element(0x68ca, [number]));
     let actor = |name, role| {
@@ -185,9 +185,7 @@ fn repeated_tags_levels_and_languages_are_kept() {
         tags: tags.concat(),
         ..Film::default()
     };
-    let Some((_dir, film)) = film.write() else {
-        return;
-    };
+    let (_dir, film) = film.write();
     for package in ["mp4", "mkv"] {
         let work = transcode_with(&film, &format!("--package {package}"));
         for (entries, expected) in [
@@ -210,10 +208,9 @@ fn repeated_tags_levels_and_languages_are_kept() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn repeated_tags_of_attached_files_and_covers_are_kept() {
-    let Some((_dir, picture)) = source("-f lavfi -i color=s=32x32 -frames:v 1", "a.png") else {
-        return;
-    };
+    let (_dir, picture) = source("-f lavfi -i color=s=32x32 -frames:v 1", "a.png");
     let file = |id, name, media_type, data: &[u8]| {
         let (id, name) = (element(0x46ae, [id]), element(0x466e, name));
         parent(
@@ -237,37 +234,38 @@ fn repeated_tags_of_attached_files_and_covers_are_kept() {
         tags: [artists(1, ["A", "B"]), artists(2, ["C", "D"])].concat(),
         ..Film::default()
     };
-    let (_dir, film) = film.write().unwrap();
+    let (_dir, film) = film.write();
     let work = transcode_with(&film, "--package mkv");
     let seen = show(&work.film(), "stream_tags=filename,ARTIST");
     assert_eq!(seen, "a.ttf C; D cover.png A; B");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_cover_with_the_wrong_media_type_is_refused_with_advice() {
     let args = format!(
         "{SHORT} -preset ultrafast -attach DIR/cover.png -metadata:s:t mimetype=image/jpeg"
     );
-    if let Some((_dir, film)) = source(&args, "film.mkv") {
-        assert!(refusal(&film, "").contains("wrong media type; remove it"));
-    }
+    let (_dir, film) = source(&args, "film.mkv");
+    assert!(refusal(&film, "").contains("wrong media type; remove it"));
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_language_with_a_region_selects_its_track_and_is_in_the_playlist() {
     let args = format!(
         "{SHORT} -f lavfi -i sine=d=0.4 -map 0 -map 1 -map 1 -preset ultrafast -c:a flac -metadata:s:a language=por \
          -metadata:s:a:0 LANGUAGE_BCP47=pt-PT -metadata:s:a:1 LANGUAGE_BCP47=pt-BR"
     );
-    if let Some((_dir, film)) = source(&args, "film.mkv") {
-        let work = transcode_with(&film, "--package hls --audio pt-BR");
-        let master = fs::read_to_string(work.film().join("master.m3u8")).unwrap();
-        assert_eq!(master.matches("TYPE=AUDIO").count(), 1, "{master}");
-        assert!(master.contains(r#"LANGUAGE="pt-BR""#), "{master}");
-    }
+    let (_dir, film) = source(&args, "film.mkv");
+    let work = transcode_with(&film, "--package hls --audio pt-BR");
+    let master = fs::read_to_string(work.film().join("master.m3u8")).unwrap();
+    assert_eq!(master.matches("TYPE=AUDIO").count(), 1, "{master}");
+    assert!(master.contains(r#"LANGUAGE="pt-BR""#), "{master}");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn chapters_that_are_more_than_one_list_are_refused() {
     let plain = |id| chapter(id, &[("eng", "Part")], vec![]);
     let edition = |further| parent(0x45b9, [plain(1), further]);
@@ -282,15 +280,15 @@ fn chapters_that_are_more_than_one_list_are_refused() {
             editions,
             ..Film::default()
         };
-        if let Some((_dir, film)) = film.write() {
-            assert!(refusal(&film, "").contains("add --drop chapter-structure"));
-            let work = transcode_with(&film, "--drop chapter-structure --package mkv");
-            assert_eq!(show(&work.film(), "chapter=start_time"), starts);
-        }
+        let (_dir, film) = film.write();
+        assert!(refusal(&film, "").contains("add --drop chapter-structure"));
+        let work = transcode_with(&film, "--drop chapter-structure --package mkv");
+        assert_eq!(show(&work.film(), "chapter=start_time"), starts);
     }
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn data_next_to_the_frames_is_refused() {
     let hdr_10_plus = [&b"\xb5\0\x3c\0\x01\x04\x01\x40"[..], &[0; 64]].concat();
     let pq = element(0x55b0, element(0x55ba, [16]));
@@ -306,8 +304,7 @@ fn data_next_to_the_frames_is_refused() {
             block: element(0x75a1, more),
             ..Film::default()
         };
-        if let Some((_dir, film)) = film.write() {
-            needs_drop(&film, name, description);
-        }
+        let (_dir, film) = film.write();
+        needs_drop(&film, name, description);
     }
 }

@@ -46,9 +46,7 @@ fn append(bytes: &mut Vec<u8>, path: &[&[u8; 4]], boxes: &[u8]) {
 /// `expected` tags besides the usual ones, and that each package keeps them.
 fn assert_tags([movie, track, media]: [&[u8]; 3], expected: &[(&str, &str)]) {
     let args = format!("{SHORT} -f lavfi -i sine=d=0.4 -preset ultrafast -metadata title=Film");
-    let Some((_dir, film)) = source(&args, "film.mp4") else {
-        return;
-    };
+    let (_dir, film) = source(&args, "film.mp4");
     let mut bytes = fs::read(&film).unwrap();
     append(&mut bytes, &[b"moov", b"trak", b"mdia"], media);
     append(&mut bytes, &[b"moov", b"trak"], track);
@@ -71,6 +69,7 @@ fn assert_tags([movie, track, media]: [&[u8]; 3], expected: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_tags_of_3gpp_are_kept() {
     let place = [&[1][..], &[0, 48, 0, 0], &[0, 11, 0, 0], &[0; 4]].concat();
     let boxes = [
@@ -107,6 +106,7 @@ fn the_tags_of_3gpp_are_kept() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_tags_of_a_track_stay_with_it() {
     let text = |kind, text: &[u8]| boxed(kind, &[&[0, text.len() as u8], NONE, text]);
     let data = [
@@ -134,6 +134,7 @@ fn the_tags_of_a_track_stay_with_it() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn values_of_each_type_and_in_each_language_are_kept() {
     let items = [
         item(b"wide", 2, b"\x01\x41\0a"),
@@ -167,6 +168,7 @@ fn values_of_each_type_and_in_each_language_are_kept() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn similar_tags_and_odd_languages_stay_apart() {
     let free_form = |name: &[u8], value: &[u8]| {
         let data = boxed(b"data", &[&[0, 0, 0, 1], &[0; 4], value]);

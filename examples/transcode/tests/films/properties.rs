@@ -11,8 +11,8 @@ fn with_data(
     name: &str,
     marker: &[u8],
     data: &[u8],
-) -> Option<(tempfile::TempDir, std::path::PathBuf)> {
-    let (dir, raw) = source(&format!("{SHORT} {options}"), name)?;
+) -> (tempfile::TempDir, std::path::PathBuf) {
+    let (dir, raw) = source(&format!("{SHORT} {options}"), name);
     insert(&raw, data, |rest| rest.starts_with(marker));
     let film = dir.path().join(if name.ends_with("obu") {
         "film.mp4"
@@ -20,23 +20,24 @@ fn with_data(
         "film.mov"
     });
     let args = format!("-fflags +genpts -r 25 -i {} -c copy", raw.display());
-    assert!(make(&args, &film));
-    Some((dir, film))
+    make(&args, &film);
+    (dir, film)
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn dynamic_hdr_metadata_is_refused() {
     // A message of HDR10+ with one window, before each slice of a picture that is not a key frame.
     let message = b"\0\0\x01\x4e\x01\x04\x16\xb5\0\x3c\0\x01\x04\x01\
                     \x40\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x80\x01\0\x80";
     let options = "-pix_fmt yuv420p10le -vf setparams=color_trc=smpte2084 -preset ultrafast \
                    -x265-params log-level=none:bframes=0";
-    if let Some((_dir, film)) = with_data(options, "raw.hevc", b"\0\0\0\x01\x02\x01", message) {
-        needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
-    }
+    let (_dir, film) = with_data(options, "raw.hevc", b"\0\0\0\x01\x02\x01", message);
+    needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
     let hdr = "-pix_fmt yuv420p10le -vf setparams=color_trc=smpte2084";
     let film = |message: &[u8]| {
@@ -44,75 +45,71 @@ fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
         let options = format!("{hdr} -preset ultrafast");
         with_data(&options, "raw.h264", b"\0\0\0\x01\x41", &unit)
     };
-    let Some((_dir, other)) = film(b"\xb5\0\x3c\0\x02\x04\x01\x40") else {
-        return;
-    };
+    let (_dir, other) = film(b"\xb5\0\x3c\0\x02\x04\x01\x40");
     transcode_with(&other, "");
     for message in [
         b"\xb5\0\x3c\0\x01\x04\x01\x40",
         b"\x26\0\x04\0\x05\x01\x01\x01",
     ] {
-        let (_dir, film) = film(message).unwrap();
+        let (_dir, film) = film(message);
         needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
     }
     // A unit with Dolby Vision precedes that with the brightness.
     let options = format!("{hdr} -c:v libsvtav1 -preset 12 -svtav1-params content-light=100,50");
     let unit = b"\x2a\x0a\x04\xb5\0\x3b\0\0\x08\0\x37\x80";
-    let (_dir, film) = with_data(&options, "raw.obu", b"\x2a\x06\x01\0\x64", unit).unwrap();
+    let (_dir, film) = with_data(&options, "raw.obu", b"\x2a\x06\x01\0\x64", unit);
     needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_color_profile_is_refused() {
     let profile = b"\xff\xe2\0\x14ICC_PROFILE\0\x01\x01fake";
-    if let Some((_dir, film)) = with_data("-q:v 2", "raw.mjpeg", b"\xff\xdb", profile) {
-        if ffmpeg_version() < 7 {
-            return needs_drop(&film, "icc-profile", "ICC profile");
-        }
-        // Newer versions pass it to the result, so the checks find no loss.
-        assert!(refusal(&film, "").contains("ICC profile of the film; add --drop icc-profile"));
-        transcode_with(&film, "--drop icc-profile");
+    let (_dir, film) = with_data("-q:v 2", "raw.mjpeg", b"\xff\xdb", profile);
+    if ffmpeg_version() < 7 {
+        return needs_drop(&film, "icc-profile", "ICC profile");
     }
+    // Newer versions pass it to the result, so the checks find no loss.
+    assert!(refusal(&film, "").contains("ICC profile of the film; add --drop icc-profile"));
+    transcode_with(&film, "--drop icc-profile");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn an_active_format_is_refused_unless_it_is_the_whole_picture() {
     let film = |format: u8| {
         let data = [&b"\0\0\x01\xb2DTG1\x41"[..], &[0xf0 | format]].concat();
         with_data("-aspect 4:3 -q:v 2", "raw.m2v", b"\0\0\x01\x01", &data)
     };
-    if let Some(((_a, whole), (_b, letterbox))) = film(13).zip(film(10)) {
-        transcode_with(&whole, "");
-        needs_drop(&letterbox, "afd", "active format description");
-    }
+    let ((_a, whole), (_b, letterbox)) = (film(13), film(10));
+    transcode_with(&whole, "");
+    needs_drop(&letterbox, "afd", "active format description");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn an_alpha_channel_is_refused_only_if_a_pixel_is_transparent() {
     let args = format!("{SHORT} -c:v prores_ks -pix_fmt yuva444p10le");
-    let Some((_dir, opaque)) = source(&args, "film.mov") else {
-        return;
-    };
+    let (_dir, opaque) = source(&args, "film.mov");
     transcode_with(&opaque, "");
     let fade = "-vf format=rgba,fade=out:start_frame=8:nb_frames=20:alpha=1 -c:v png";
-    let (_dir, faded) = source(&format!("{SHORT} {fade}"), "film.mov").unwrap();
+    let (_dir, faded) = source(&format!("{SHORT} {fade}"), "film.mov");
     needs_drop(&faded, "transparency", "transparency");
     let args = format!("{SHORT} -pix_fmt yuva420p -deadline realtime");
-    let (_dir, separate) = source(&args, "film.webm").unwrap();
+    let (_dir, separate) = source(&args, "film.webm");
     assert!(refusal(&separate, "").contains("--drop transparency"));
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn data_streams_and_attached_files_are_refused() {
     let args = format!("{SHORT} -f data -i DIR/font.ttf -map 0 -map 1 -c:d copy -q:v 2");
-    let Some((_dir, film)) = source(&args, "film.ts") else {
-        return;
-    };
+    let (_dir, film) = source(&args, "film.ts");
     needs_drop(&film, "data", "data streams");
     let args = format!(
         "{SHORT} -vf format=rgba,fade=alpha=1 -c:v ffv1 -attach DIR/font.ttf -metadata:s:t mimetype=font/ttf"
     );
-    let (_dir, film) = source(&args, "film.mkv").unwrap();
+    let (_dir, film) = source(&args, "film.mkv");
     let expected = "the result cannot keep the transparency and attached files of the film; use --package mkv to \
                     keep the files, or add --drop transparency,attachments to accept this loss";
     assert_eq!(refusal(&film, ""), expected);
@@ -127,10 +124,9 @@ fn data_streams_and_attached_files_are_refused() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn each_package_keeps_all_tags_and_mp4_returns_them_to_their_owners() {
-    let Some((dir, plain)) = source(&format!("{SHORT} -preset ultrafast"), "plain.mkv") else {
-        return;
-    };
+    let (dir, plain) = source(&format!("{SHORT} -preset ultrafast"), "plain.mkv");
     let file = |name: &str| dir.path().join(name);
     let list = ";FFMETADATA1\ntitle=Summer\nCAMERA=Grüße\ntrack=03\nlocation=+48.1+11.5/\ntimecode=1:00:00:00\n\
                 [CHAPTER]\nTIMEBASE=1/10\nSTART=0\nEND=0\ntitle=One\nARTIST=Band\n";
@@ -146,7 +142,7 @@ fn each_package_keeps_all_tags_and_mp4_returns_them_to_their_owners() {
         file("list.txt").display(),
         file("cue.srt").display()
     );
-    let (_dir, film) = source(&args, "film.mkv").unwrap();
+    let (_dir, film) = source(&args, "film.mkv");
 
     let mp4 = transcode_with(&film, "");
     let languages = show(&mp4.film(), "stream_tags=language");
@@ -178,6 +174,7 @@ fn each_package_keeps_all_tags_and_mp4_returns_them_to_their_owners() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn tags_in_other_places_and_forms_are_kept() {
     let sound = format!("{SHORT} -f lavfi -i sine=r=48000:d=0.4 -q:v 2 -preset ultrafast");
     for (name, options, entries, expected) in [
@@ -227,20 +224,18 @@ fn tags_in_other_places_and_forms_are_kept() {
             "A1",
         ),
     ] {
-        if let Some((_dir, film)) = source(&format!("{sound} {options}"), name) {
-            let work = transcode_with(&film, "--package mkv");
-            assert_eq!(show(&work.film(), entries), expected);
-        }
+        let (_dir, film) = source(&format!("{sound} {options}"), name);
+        let work = transcode_with(&film, "--package mkv");
+        assert_eq!(show(&work.film(), entries), expected);
     }
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_clean_aperture_and_repeated_tags_of_quicktime_are_kept() {
     let args =
         format!("{SHORT} -c:v v210 -metadata artist=A -metadata album=B -metadata comment=C");
-    let Some((_dir, film)) = source(&args, "film.mov") else {
-        return;
-    };
+    let (_dir, film) = source(&args, "film.mov");
     let mut bytes = fs::read(&film).unwrap();
     let aperture = [128, 1, 64, 1, -16, 1, 32, 2]
         .map(i32::to_be_bytes)
@@ -262,31 +257,30 @@ fn the_clean_aperture_and_repeated_tags_of_quicktime_are_kept() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_tag_can_be_in_latin_1_or_longer_than_an_argument() {
-    let Some((dir, plain)) = source(&format!("{SHORT} -preset ultrafast"), "plain.mkv") else {
-        return;
-    };
+    let (dir, plain) = source(&format!("{SHORT} -preset ultrafast"), "plain.mkv");
     let (list, film) = (dir.path().join("list.txt"), dir.path().join("film.mkv"));
     let start = b";FFMETADATA1\ntitle=Caf\xe9\n[STREAM]\nART=";
     fs::write(&list, [&start[..], &vec![b'x'; 200_000]].concat()).unwrap();
     let (plain, list) = (plain.display(), list.display());
     let args = format!("-i {plain} -i {list} -c copy -map_metadata 1 -map_metadata:s:v 1:s:0");
-    assert!(make(&args, &film));
+    make(&args, &film);
     let work = transcode_with(&film, "--package mkv");
     assert_eq!(show(&work.film(), "format_tags=title"), "Café");
     assert_eq!(show(&work.film(), "stream_tags=ART").len(), 200_000);
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_variable_rate_gets_no_timecode_track() {
     let args = format!(
         "{SHORT} -vf select=not(between(n\\,2\\,6)) -fps_mode vfr -preset ultrafast -metadata timecode=01:00:00:20"
     );
-    if let Some((_dir, film)) = source(&args, "film.mkv") {
-        let work = transcode_with(&film, "");
-        assert_eq!(
-            show(&work.film(), "stream=codec_type:format_tags=timecode"),
-            "video 01:00:00:20"
-        );
-    }
+    let (_dir, film) = source(&args, "film.mkv");
+    let work = transcode_with(&film, "");
+    assert_eq!(
+        show(&work.film(), "stream=codec_type:format_tags=timecode"),
+        "video 01:00:00:20"
+    );
 }

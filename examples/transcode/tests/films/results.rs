@@ -10,23 +10,24 @@ use transcode::film::tracks::Selection;
 use transcode::film::{encode, test_film, verify};
 
 /// Creates a recording of a broadcast with two programs, which have these options of ffmpeg.
-fn broadcast(first: &str, second: &str) -> Option<(tempfile::TempDir, PathBuf)> {
+fn broadcast(first: &str, second: &str) -> (tempfile::TempDir, PathBuf) {
     let both = format!(
         "{SHORT} -f lavfi -i sine=r=48000:d=0.4 -c:v mpeg2video -c:a ac3 -mpegts_flags initial_discontinuity"
     );
-    let (dir, film) = source(&format!("{both} {first}"), "film.ts")?;
+    let (dir, film) = source(&format!("{both} {first}"), "film.ts");
     let args = format!("{both} {second} -output_ts_offset 0.44");
-    let (_dir, rest) = source(&args, "rest.ts")?;
+    let (_dir, rest) = source(&args, "rest.ts");
     let parts = [&film, &rest].map(|it| fs::read(it).unwrap());
     fs::write(&film, parts.concat()).unwrap();
-    Some((dir, film))
+    (dir, film)
 }
 
 /// Proves that the renditions have their sizes and bit rates and change at the same times, and that the checks read the
 /// segments.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_ladder_in_segments() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("film.mp4");
     test_film::make(&tools, 5, &source).unwrap();
@@ -64,14 +65,13 @@ fn a_ladder_in_segments() {
 
 /// Proves that a chunk below the target is encoded again, and that it can be joined with the others.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn each_codec_raises_the_quality_of_a_difficult_chunk() {
     let noise = "noise=alls=14:allf=t:enable='gte(t,1)'";
     let args = format!(
         "-f lavfi -i color=gray:s=128x96:r=10:d=2 -vf {noise} -c:v libx264 -preset ultrafast -qp 1 -g 10"
     );
-    let Some((_dir, source)) = source(&args, "film.mp4") else {
-        return;
-    };
+    let (_dir, source) = source(&args, "film.mp4");
     for (codec, rate) in [
         ("h264", "--crf 35"),
         ("hevc", "--crf 35"),
@@ -87,41 +87,41 @@ fn each_codec_raises_the_quality_of_a_difficult_chunk() {
     }
     // Twice the bit rate is the limit.
     let settings = settings_with("--ladder 96p:50k --quality ssim=0.999");
-    let work = split_with(&tools().unwrap(), &source, settings).unwrap();
+    let work = split_with(&tools(), &source, settings).unwrap();
     work.encode(1).unwrap();
     let encode::Encoded { tries, quality, .. } = work.encoded.borrow()[0][0];
     assert!(tries == 2 && quality.unwrap().ssim < 0.999, "{quality:?}");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn tiny_renditions_pass_the_checks() {
-    if let Some((_dir, film)) = source(SHORT, "film.mp4") {
-        transcode_with(&film, "--ladder 48p,24p,16p");
-    }
+    let (_dir, film) = source(SHORT, "film.mp4");
+    transcode_with(&film, "--ladder 48p,24p,16p");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn sound_with_long_blocks_passes_the_checks() {
     let args = format!("{SHORT} -f lavfi -i sine=d=1.03:r=8000 -c:a pcm_mulaw");
-    if let Some((_dir, film)) = source(&args, "film.mov") {
-        transcode_with(&film, "--package mkv");
-    }
+    let (_dir, film) = source(&args, "film.mov");
+    transcode_with(&film, "--package mkv");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn chunks_start_at_scene_cuts_between_key_frames() {
     let scenes = "testsrc2=s=160x96:d=1.2[a];smptebars=s=160x96:d=1.28[b];rgbtestsrc=s=160x96:d=1[c];\
                   [a][b][c]concat=3";
     let args = format!("-filter_complex {scenes} -preset veryfast -g 50 -sc_threshold 0");
-    let Some((_dir, source)) = source(&args, "film.mp4") else {
-        return;
-    };
+    let (_dir, source) = source(&args, "film.mp4");
     let chunks = transcode_with(&source, "--scene-cuts").plan.chunks;
     let starts: Vec<u32> = chunks.iter().map(|chunk| chunk.first_frame).collect();
     assert_eq!(starts, [0, 30, 62]);
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn all_tracks_keep_their_names_and_times_in_each_package() {
     let args = format!(
         "{PICTURE} -f lavfi -i sine=d=3 -i DIR/text.srt -map 0 -map 1 -map 1 -map 2 -preset ultrafast -c:a flac -c:s copy \
@@ -129,9 +129,7 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
          -disposition:a:0 0 -disposition:a:1 default -metadata:s:s language=ger -output_ts_offset 7 \
          -attach DIR/font.ttf -metadata:s:t:0 mimetype=application/x-truetype-font -attach DIR/cover.png -metadata:s:t:1 mimetype=image/png"
     );
-    let Some((_dir, source)) = source(&args, "film.mkv") else {
-        return;
-    };
+    let (_dir, source) = source(&args, "film.mkv");
     let has_cue = |film: &Path| {
         let packets = show(film, "packet=codec_type,pts_time,duration_time");
         packets.contains("subtitle 1.200000 0.800000")
@@ -163,13 +161,12 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
     const CAPTION: &[u8] =
         b"\0\0\x01\x06\x04\x14\xb5\0\x31GA94\x03\x43\xff\xfc\x94\x25\xfc\xc8\xe9\xfc\x94\xad\xff\x80";
     let args = format!("{SHORT} -preset ultrafast");
-    let Some((dir, raw)) = source(&args, "film.h264") else {
-        return;
-    };
+    let (dir, raw) = source(&args, "film.h264");
     // A message with a caption precedes each slice.
     insert(
         &raw,
@@ -179,10 +176,7 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
     // Only the key frames of the first film are decoded for its plan. The second is converted before it is split.
     for (name, options) in [("film.mp4", "-c copy"), ("film.avi", "-c:v libx264 -bf 3")] {
         let film = dir.path().join(name);
-        assert!(make(
-            &format!("-r 25 -i {} {options}", raw.display()),
-            &film
-        ));
+        make(&format!("-r 25 -i {} {options}", raw.display()), &film);
         let work = transcode_with(&film, "");
         let data = show(&work.film(), "frame_side_data=side_data_type");
         assert_eq!(data.matches("Closed Captions").count(), 10, "{name}");
@@ -191,9 +185,9 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
     let (film, text) = (dir.path().join("film.mp4"), dir.path().join("text.srt"));
     let subtitled = dir.path().join("subtitled.mkv");
     let args = format!("-i {} -i {} -c copy", film.display(), text.display());
-    assert!(make(&args, &subtitled));
+    make(&args, &subtitled);
     split_with(
-        &tools().unwrap(),
+        &tools(),
         &subtitled,
         settings_with("--codec vp9 --subtitles 1"),
     )
@@ -204,11 +198,10 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
     let args = format!("{PICTURE} -t 1 -preset ultrafast");
-    let Some((dir, plain)) = source(&args, "plain.mkv") else {
-        return;
-    };
+    let (dir, plain) = source(&args, "plain.mkv");
     let (text, film) = (dir.path().join("text.srt"), dir.path().join("film.mkv"));
     let end_first_cue_at = |ms: u32| {
         let cues = format!(
@@ -216,7 +209,7 @@ fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
         );
         fs::write(&text, cues).unwrap();
         let args = format!("-i {} -i {} -c copy", plain.display(), text.display());
-        assert!(make(&args, &film));
+        make(&args, &film);
     };
     end_first_cue_at(405);
     transcode_with(&film, "");
@@ -232,24 +225,23 @@ fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_cue_that_starts_before_the_picture_keeps_its_end() {
     let args = format!(
         "-itsoffset 1.6 {SHORT} -i DIR/text.srt -fps_mode passthrough -preset ultrafast -c:s copy"
     );
-    if let Some((_dir, film)) = source(&args, "film.mkv") {
-        let work = transcode_with(&film, "--package mkv");
-        let packets = show(&work.film(), "packet=codec_type,pts_time,duration_time");
-        assert!(packets.contains("subtitle 0.000000 0.400000"), "{packets}");
-    }
+    let (_dir, film) = source(&args, "film.mkv");
+    let work = transcode_with(&film, "--package mkv");
+    let packets = show(&work.film(), "packet=codec_type,pts_time,duration_time");
+    assert!(packets.contains("subtitle 0.000000 0.400000"), "{packets}");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
-    let Some((dir, plain)) = source(SHORT, "plain.mkv") else {
-        return;
-    };
+    let (dir, plain) = source(SHORT, "plain.mkv");
     let film = dir.path().join("film.mkv");
-    let mut command = tools().unwrap().ffmpeg();
+    let mut command = tools().ffmpeg();
     command.arg("-i").arg(plain).args(["-c", "copy"]);
     for tag in ["ALBUM=C:\\", "ARTIST=me", "COMMENT=one\r\ntwo"] {
         command.args(["-metadata", tag]);
@@ -261,62 +253,59 @@ fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_track_that_changes_its_channels_keeps_all_of_them_and_its_times() {
-    if let Some((_dir, film)) = broadcast("-ac 2", "-ac 6") {
-        let work = transcode_with(&film, "");
-        assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
-    }
-    if let Some((_dir, film)) = broadcast("-af pan=4.0|c0=c0", "-af pan=3.1|LFE=c0") {
-        let work = transcode_with(&film, "");
-        assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
-    }
+    let (_dir, film) = broadcast("-ac 2", "-ac 6");
+    let work = transcode_with(&film, "");
+    assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
+    let (_dir, film) = broadcast("-af pan=4.0|c0=c0", "-af pan=3.1|LFE=c0");
+    let work = transcode_with(&film, "");
+    assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_track_that_changes_its_sample_rate_keeps_its_times() {
-    if let Some((_dir, film)) = broadcast("-ar 48000", "-ar 44100") {
-        transcode_with(&film, "");
-    }
-}
-
-#[test]
-fn a_film_that_changes_only_its_stored_width_is_transcoded() {
-    let Some((dir, recording)) = broadcast("-aspect 16:9", "-aspect 16:9 -s 96x96") else {
-        return;
-    };
-    let film = dir.path().join("film.mkv");
-    let args = format!("-fflags +genpts -i {} -c copy", recording.display());
-    assert!(make(&args, &film));
+    let (_dir, film) = broadcast("-ar 48000", "-ar 44100");
     transcode_with(&film, "");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
+fn a_film_that_changes_only_its_stored_width_is_transcoded() {
+    let (dir, recording) = broadcast("-aspect 16:9", "-aspect 16:9 -s 96x96");
+    let film = dir.path().join("film.mkv");
+    let args = format!("-fflags +genpts -i {} -c copy", recording.display());
+    make(&args, &film);
+    transcode_with(&film, "");
+}
+
+#[test]
+#[ignore = "needs ffmpeg"]
 fn a_film_that_changes_its_aspect_ratio_is_refused() {
-    let Some((dir, film)) = broadcast("-aspect 4:3", "-aspect 16:9") else {
-        return;
-    };
+    let (dir, film) = broadcast("-aspect 4:3", "-aspect 16:9");
     let reason = refusal(&film, "");
     assert!(reason.contains("aspect ratio changes"), "{reason}");
     let (_, command) = reason.split_once("ffmpeg ").unwrap();
     let small = command.replace("1280", "128").replace("720", "72");
     let args = small.replace('"', "").replace("IN", film.to_str().unwrap());
     let repaired = dir.path().join("repaired.mkv");
-    assert!(make(args.trim_end_matches(" OUT.mkv"), &repaired));
+    make(args.trim_end_matches(" OUT.mkv"), &repaired);
     transcode_with(&repaired, "");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn playlists_state_the_channels_of_the_result() {
     let args = format!("{SHORT} -f lavfi -i anullsrc=cl=6.1:r=48000:d=0.4 -c:a flac");
-    let Some((_dir, film)) = source(&args, "film.mkv") else {
-        return;
-    };
+    let (_dir, film) = source(&args, "film.mkv");
     let work = transcode_with(&film, "--package hls");
     let master = fs::read_to_string(work.film().join("master.m3u8")).unwrap();
     assert!(master.contains(r#"CHANNELS="8""#), "{master}");
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
     for (sound_s, expected) in [
         ("0.41", "PT0.400S"),
@@ -324,9 +313,7 @@ fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
         ("4.5", "PT4.500S"),
     ] {
         let args = format!("{SHORT} -f lavfi -i sine=r=48000:d={sound_s} -c:a flac");
-        let Some((_dir, film)) = source(&args, "film.mkv") else {
-            return;
-        };
+        let (_dir, film) = source(&args, "film.mkv");
         let work = transcode_with(&film, "--package dash");
         let manifest = fs::read_to_string(work.film().join("manifest.mpd")).unwrap();
         let attribute = format!("mediaPresentationDuration=\"{expected}\"");
@@ -335,6 +322,7 @@ fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn playlists_and_manifests_state_the_purposes_of_tracks() {
     let args = format!(
         "{PICTURE} -f lavfi -i sine=d=3 -i DIR/text.srt -map 0 -map 1 -map 1 -map 1 -map 2 -map 2 -map 2 -preset ultrafast \
@@ -342,9 +330,7 @@ fn playlists_and_manifests_state_the_purposes_of_tracks() {
          -disposition:a:0 comment -disposition:a:1 default -disposition:a:2 visual_impaired \
          -disposition:s:0 forced -disposition:s:1 default+hearing_impaired -disposition:s:2 default"
     );
-    let Some((_dir, film)) = source(&args, "film.mkv") else {
-        return;
-    };
+    let (_dir, film) = source(&args, "film.mkv");
     let work = transcode_with(&film, "--package hls");
     let read = |name: &str| fs::read_to_string(work.film().join(name)).unwrap();
     let master = read("master.m3u8");
@@ -371,17 +357,16 @@ fn playlists_and_manifests_state_the_purposes_of_tracks() {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
-    let Some((_dir, angles)) = source(&args, "film.mkv") else {
-        return;
-    };
+    let (_dir, angles) = source(&args, "film.mkv");
     assert!(refusal(&angles, "").contains("2 video streams"));
     let playlist = angles.with_file_name("playlist.mp4");
     fs::write(&playlist, "ffconcat version 1.0\nfile film.mkv\n").unwrap();
     assert!(refusal(&playlist, "").contains("is a playlist"));
     let args = format!("{SHORT} -f lavfi -i anullsrc=cl=hexadecagonal:d=0.4 -c:a pcm_s16le");
-    let (_dir, channels) = source(&args, "film.mkv").unwrap();
+    let (_dir, channels) = source(&args, "film.mkv");
     assert!(refusal(&channels, "").contains("16 channels"));
     let small = refusal(&channels, "--audio none --codec av1 --ladder 48p");
     assert!(small.contains("too small for AV1"), "{small}");
@@ -405,7 +390,7 @@ fn what_cannot_be_kept_is_refused_with_advice() {
     let pictures = channels.with_file_name("text.sup");
     fs::write(&pictures, segments.map(segment).concat()).unwrap();
     let args = format!("{SHORT} -i {} -c:s copy", pictures.display());
-    let (_dir, source) = source(&args, "film.mkv").unwrap();
+    let (_dir, source) = source(&args, "film.mkv");
     assert!(refusal(&source, "").contains("use --package mkv"));
     transcode_with(&source, "--package mkv");
 }

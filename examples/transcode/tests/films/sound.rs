@@ -12,10 +12,11 @@ fn film(seconds: f64, codec: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_sound_ends_with_its_last_sample() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     for codec in ["tta", "wavpack", "alac -ar 8000", "flac"] {
-        let (_dir, file) = source(&film(1.9, codec), "film.mkv").unwrap();
+        let (_dir, file) = source(&film(1.9, codec), "film.mkv");
         let contents = probe::read(&tools, &file).unwrap();
         let end_s = contents.audio[0].end_s;
         assert!((end_s - 1.9).abs() < 0.002, "{codec}: {end_s}");
@@ -25,13 +26,12 @@ fn the_sound_ends_with_its_last_sample() {
 
 /// ffprobe takes the last packet of TTA for a full one, and a copy of the film announces this end. WavPack has no durations.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_film_with_long_packets_is_transcoded_unless_it_is_incomplete() {
     for (seconds, codec) in [(1.2, "tta"), (2.0, "wavpack")] {
-        let Some((dir, file)) = source(&film(seconds, codec), "film.mkv") else {
-            return;
-        };
+        let (dir, file) = source(&film(seconds, codec), "film.mkv");
         let copy = dir.path().join("copy.mkv");
-        assert!(make(&format!("-i {} -c copy", file.display()), &copy));
+        make(&format!("-i {} -c copy", file.display()), &copy);
         transcode_with(&copy, "");
         let whole = std::fs::read(&file).unwrap();
         std::fs::write(&file, &whole[..whole.len() * 9 / 10]).unwrap();

@@ -1,13 +1,13 @@
 //! Tests `transcode item` with the files and variables of the worker agent, and `transcode tether`. Tests with films do
 //! nothing without ffmpeg.
 
+use crate::programs::{search_path, tools};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
-use transcode::ffmpeg::Tools;
 use transcode::film::test_film;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_transcode");
@@ -16,6 +16,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_transcode");
 fn run(stage: &str, dir: &Path) -> Output {
     fs::create_dir_all(dir.join("out")).unwrap();
     Command::new(BINARY)
+        .env("PATH", search_path())
         .arg("item")
         .env("WORK_STAGE", stage)
         .env("WORK_ITEM_FILE", dir.join("item"))
@@ -29,10 +30,9 @@ fn run(stage: &str, dir: &Path) -> Output {
 
 /// Splits a film of two chunks with this choice of audio tracks. Returns the directories of the jobs for the sound, the
 /// extras and the chunks, in this order.
-fn split(dir: &Path, audio: &str) -> Option<Vec<PathBuf>> {
-    let tools = Tools::find().inspect_err(|reason| eprintln!("skipped: {reason}"));
+fn split(dir: &Path, audio: &str) -> Vec<PathBuf> {
     fs::create_dir(dir.join("in")).unwrap();
-    test_film::make(&tools.ok()?, 2, &dir.join("in/film.mp4")).unwrap();
+    test_film::make(&tools(), 2, &dir.join("in/film.mp4")).unwrap();
     let request = json!({"settings": {"preset": "ultrafast", "audio": audio}});
     fs::write(dir.join("item"), request.to_string()).unwrap();
     let output = run("split", dir);
@@ -45,7 +45,7 @@ fn split(dir: &Path, audio: &str) -> Option<Vec<PathBuf>> {
         fs::rename(job.join("in/result.json"), job.join("item")).unwrap();
         job
     });
-    Some(jobs.collect())
+    jobs.collect()
 }
 
 /// Runs a job that encodes, and returns its line of the manifest.
@@ -61,11 +61,10 @@ fn encode(job: &Path) -> String {
 
 /// Proves that a film is not joined with sound from an attempt of the split that found another track or another first frame.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_join_rejects_the_sound_of_another_plan() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(jobs) = split(dir.path(), "all") else {
-        return;
-    };
+    let jobs = split(dir.path(), "all");
     let sound: Value = serde_json::from_str(&encode(&jobs[0])).unwrap();
     let rest: String = jobs[1..].iter().map(|job| encode(job)).collect();
     let join = |sound: &Value| {
@@ -84,11 +83,10 @@ fn the_join_rejects_the_sound_of_another_plan() {
 
 /// Proves that the progress is written, and that a film is not joined if a chunk is missing, doubled or out of order.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_join_needs_each_chunk_once_and_in_order() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(jobs) = split(dir.path(), "none") else {
-        return;
-    };
+    let jobs = split(dir.path(), "none");
     let lines: Vec<String> = jobs.iter().map(|job| encode(job)).collect();
     let progress = fs::read_to_string(jobs[1].join("progress")).unwrap();
     assert!(progress.contains("progress=end"), "{progress}");
@@ -110,11 +108,10 @@ fn the_join_needs_each_chunk_once_and_in_order() {
 /// Proves that invalid input ends with 65 and the reason in the last line, so that the job becomes a dead letter, and
 /// that a missing tool ends with 75.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_exit_code_says_whether_another_attempt_makes_sense() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(jobs) = split(dir.path(), "none") else {
-        return;
-    };
+    let jobs = split(dir.path(), "none");
     let reason = |output: &Output| {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         said.lines().last().unwrap_or_default().to_owned()
@@ -131,6 +128,7 @@ fn the_exit_code_says_whether_another_attempt_makes_sense() {
         "{output:?}"
     );
     let output = Command::new(BINARY)
+        .env("PATH", search_path())
         .arg("item")
         .env_remove("WORK_ITEM_FILE")
         .output()

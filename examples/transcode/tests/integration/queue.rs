@@ -1,6 +1,7 @@
 //! Transcodes a film with a replica in this process, worker agents that run `transcode item`, and the
-//! client. Does nothing without ffmpeg.
+//! client.
 
+use crate::programs::{search_path, tools};
 use clap::{Args as _, FromArgMatches as _};
 use quorate_core::node::Config as NodeConfig;
 use quorate_core::runtime::settings::FlagValues;
@@ -44,12 +45,8 @@ impl Drop for Place {
 }
 
 impl Place {
-    async fn new() -> Option<Self> {
-        let tools = Tools::find();
-        if let Err(reason) = &tools {
-            eprintln!("skipped: {reason}");
-        }
-        let tools = tools.ok()?;
+    async fn new() -> Self {
+        let tools = tools();
         let dir = tempfile::tempdir().unwrap();
         test_film::make(&tools, 3, &dir.path().join("film.mp4")).unwrap();
         let node = QueueNode::start(NodeConfig::in_memory()).await.unwrap();
@@ -63,12 +60,12 @@ impl Place {
                 workers.clone(),
             ));
         }
-        Some(Self {
+        Self {
             tools,
             queue,
             dir,
             workers,
-        })
+        }
     }
 
     /// Runs `transcode run` with these further options, in which `DIR` is the directory of the film.
@@ -95,7 +92,10 @@ fn blobs(dir: &Path) -> String {
 }
 
 async fn work(queue: Queue, dir: std::path::PathBuf, number: u32, stop: CancellationToken) {
-    let command = [BINARY, "item"].map(OsString::from).to_vec();
+    let path = format!("PATH={}", search_path());
+    let command = ["env", path.as_str(), BINARY, "item"]
+        .map(OsString::from)
+        .to_vec();
     let mut config = agent::Config::new(QUEUE, JobExecutor::Command(command));
     config.worker = format!("worker-{number}");
     config.work_dir = dir.join("work");
@@ -131,22 +131,23 @@ fn serve(variables: &[(&str, &str)]) -> std::net::SocketAddr {
 
 /// Proves that segments and a single file reach a bucket, and that a result that fails a check replaces nothing there.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ffmpeg and moto"]
 async fn the_output_can_be_in_a_bucket() {
-    let Ok(tools) = Tools::find() else { return };
+    let tools = tools();
     let mut s3 = Command::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../tools/run-s3-server.sh"
     ));
-    s3.arg(concat!(env!("CARGO_TARGET_TMPDIR"), "/moto"));
     let mut s3 = s3
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(s3.stdout.take().unwrap()).lines();
-    let Some(Ok(port)) = lines.next() else {
-        return assert!(s3.wait().unwrap().success(), "the S3 server has failed");
-    };
+    let port = lines
+        .next()
+        .expect("the S3 server does not start; run make setup")
+        .unwrap();
     let mut python = |expression: &str| {
         writeln!(s3.stdin.as_ref().unwrap(), "{expression}").unwrap();
         lines.next().unwrap().unwrap()
@@ -166,6 +167,7 @@ async fn the_output_can_be_in_a_bucket() {
     let run = |options: &str| {
         let args = format!("run --queue {QUEUE} --preset ultrafast --no-compare {options}");
         let mut command = Command::new(BINARY);
+        command.env("PATH", search_path());
         command.args(args.split(' ')).args(&connection).arg(&film);
         command.env("AWS_ENDPOINT_URL_S3", format!("http://127.0.0.1:{port}"));
         command.envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")]);
@@ -229,10 +231,9 @@ async fn the_client_uses_tls_and_a_token() {
 /// Proves that the film is complete, that a second start continues the same run and repeats no job, and that `--again`
 /// creates a new run.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ffmpeg"]
 async fn a_second_start_attaches_and_repeats_nothing() {
-    let Some(place) = Place::new().await else {
-        return;
-    };
+    let place = Place::new().await;
     let (options, film) = (
         "-o DIR/out.mkv --no-compare",
         place.dir.path().join("out.mkv"),
@@ -256,10 +257,9 @@ async fn a_second_start_attaches_and_repeats_nothing() {
 
 /// Proves that each rendition is checked, that a missed target fails and replaces no file, and that the report shows it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ffmpeg"]
 async fn a_ladder_with_a_report() {
-    let Some(place) = Place::new().await else {
-        return;
-    };
+    let place = Place::new().await;
     let options = "--ladder 180p:40k,72p:900k --package hls --quality psnr=42 --no-compare";
     let options = format!("{options} -o DIR/out --report DIR/out/report.html");
     let dir = place.dir.path().join("out");
@@ -292,10 +292,9 @@ async fn a_ladder_with_a_report() {
 /// Proves that a chunk that ffmpeg cannot read ends the work with the error of ffmpeg, after one attempt, and that the
 /// same command then retries only that chunk.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ffmpeg"]
 async fn an_unreadable_chunk_is_a_dead_letter_with_its_reason() {
-    let Some(place) = Place::new().await else {
-        return;
-    };
+    let place = Place::new().await;
     let queue = place.queue.clone().blobs(place.store());
     let source = place.dir.path().join("film.mp4");
     let request = Request {

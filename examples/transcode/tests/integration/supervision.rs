@@ -1,12 +1,13 @@
 //! Proves that the processes of the demo end with it in every case. A script replaces the queue nodes, because only
-//! their start and end matter here. Does nothing without ffmpeg.
+//! their start and end matter here.
 
+use crate::programs::{search_path, tools};
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
-use transcode::ffmpeg::Tools;
 use transcode::film::test_film;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_transcode");
@@ -18,18 +19,15 @@ struct Demo {
 }
 
 impl Demo {
-    fn start(script: &str) -> Option<Self> {
-        let tools = Tools::find();
-        if let Err(reason) = &tools {
-            eprintln!("skipped: {reason}");
-        }
+    fn start(script: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let film = dir.path().join("film.mp4");
-        test_film::make(&tools.ok()?, 1, &film).unwrap();
+        test_film::make(&tools(), 1, &film).unwrap();
         let quorate = dir.path().join("quorate");
         fs::write(&quorate, format!("#!/bin/sh\n{script}\n")).unwrap();
         fs::set_permissions(&quorate, fs::Permissions::from_mode(0o755)).unwrap();
         let child = Command::new(BINARY)
+            .env("PATH", search_path())
             .arg("demo")
             .arg("--dir")
             .arg(dir.path().join("demo"))
@@ -40,7 +38,7 @@ impl Demo {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        Some(Self { dir, child })
+        Self { dir, child }
     }
 
     fn node(&self, id: u32) -> PathBuf {
@@ -58,15 +56,8 @@ impl Demo {
         processes.filter(of_ours).collect()
     }
 
-    fn signal(&self, signal: &str) {
-        let pid = self.child.id().to_string();
-        assert!(
-            Command::new("kill")
-                .args([signal, &pid])
-                .status()
-                .unwrap()
-                .success()
-        );
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 }
 
@@ -82,27 +73,25 @@ fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 const NODES: &str = "setsid sleep 600 &\nsleep 600";
 
 #[test]
+#[ignore = "needs ffmpeg"]
 fn ctrl_c_and_sigterm_leave_no_process_behind() {
-    for signal in ["-INT", "-TERM"] {
-        let Some(mut demo) = Demo::start(NODES) else {
-            return;
-        };
+    for signal in [Signal::INT, Signal::TERM] {
+        let mut demo = Demo::start(NODES);
         wait_until("three nodes and their children run", || {
             demo.family().len() >= 9
         });
         demo.signal(signal);
         let status = demo.child.wait().unwrap();
         assert!(!status.success());
-        assert_eq!(demo.family(), [] as [&Path; 0], "after {signal}");
+        assert_eq!(demo.family(), [] as [&Path; 0], "after {signal:?}");
     }
 }
 
 /// Proves that the processes of the demo end even if the demo receives SIGKILL.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn the_nodes_of_a_killed_demo_end() {
-    let Some(mut demo) = Demo::start("exec sleep 600") else {
-        return;
-    };
+    let mut demo = Demo::start("exec sleep 600");
     wait_until("three nodes run", || demo.family().len() >= 3);
     demo.child.kill().unwrap();
     demo.child.wait().unwrap();
@@ -111,10 +100,9 @@ fn the_nodes_of_a_killed_demo_end() {
 
 /// Proves that a node that does not start ends the demo with the error of the node and the path of its log.
 #[test]
+#[ignore = "needs ffmpeg"]
 fn a_node_that_does_not_start_is_reported_with_its_log() {
-    let Some(demo) = Demo::start("echo 'the data directory is corrupt' >&2; exit 78") else {
-        return;
-    };
+    let demo = Demo::start("echo 'the data directory is corrupt' >&2; exit 78");
     let logs = demo.dir.path().join("demo/logs");
     let output = demo.child.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -9,7 +9,6 @@ use quorate_core::store::LeaseStore;
 use quorate_store_postgres::PostgresStore;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -54,13 +53,14 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Starts a server. Returns `None` and prints a note if PostgreSQL cannot be installed.
+    /// Starts a server.
     ///
     /// # Panics
-    /// The server does not start, or it is missing and `CI` is set.
-    pub async fn new() -> Option<Self> {
-        let programs = install("install-postgres.sh", "").await?;
-        Some(Self::create(programs).await.expect("PostgreSQL starts"))
+    /// The server is missing, or does not start.
+    pub async fn new() -> Self {
+        let initdb = quorate_harness::find_program("initdb").canonicalize();
+        let programs = initdb.expect("it was found").with_file_name("");
+        Self::create(programs).await.expect("PostgreSQL starts")
     }
 
     /// Returns a server that has a port and a directory, but no data.
@@ -170,15 +170,12 @@ impl Postgres {
         Vec::from_iter(rows).join("\n")
     }
 
-    /// Starts PgBouncer in transaction mode with two server connections, and returns its port. Returns `None` and prints a note if it
-    /// cannot be installed.
+    /// Starts PgBouncer in transaction mode with two server connections, and returns its port.
     ///
     /// # Panics
-    /// It does not start, or it is missing and `CI` is set.
-    pub async fn pgbouncer(&self) -> Option<(u16, Process)> {
-        // The libraries come first, because the script stops at the package with the program.
-        let packages = "pgbouncer libc-ares2 libcares2 libevent-2.1-7 libevent-2.1-7t64 pgbouncer";
-        let program = install("unpack-debian-program.sh", packages).await?;
+    /// It is missing, or does not start.
+    pub async fn pgbouncer(&self) -> (u16, Process) {
+        let program = quorate_harness::find_program("pgbouncer");
         let port = quorate_harness::free_ports(1).expect("a port is free")[0];
         self.write("users", &format!("\"app\" \"{PASSWORD}\"\n"));
         let settings = format!(
@@ -205,7 +202,7 @@ impl Postgres {
         };
         // It has no handler for SIGQUIT, which a background job of a script ignores.
         let process = self.spawn(command, Signal::KILL, "pgbouncer.log", is_ready);
-        Some((port, process.await))
+        (port, process.await)
     }
 
     async fn spawn<F: Future<Output = bool>>(
@@ -239,27 +236,6 @@ impl Postgres {
 fn give_to_server(path: &Path) -> std::io::Result<()> {
     let owner = geteuid().is_root().then_some(UNPRIVILEGED);
     std::os::unix::fs::chown(path, owner, None)
-}
-
-/// Returns the path that a script in `tools` prints.
-async fn install(script: &str, arguments: &str) -> Option<PathBuf> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../tools")
-        .join(script);
-    let mut command = tokio::process::Command::new(path);
-    let output = command
-        .args(arguments.split_whitespace())
-        .output()
-        .await
-        .expect("the script exists");
-    if output.status.success() {
-        return Some(String::from_utf8_lossy(&output.stdout).trim().into());
-    }
-    let problem = String::from_utf8_lossy(&output.stderr);
-    let note = problem.lines().last().unwrap_or(script);
-    assert!(std::env::var_os("CI").is_none(), "{note}");
-    let _ = writeln!(std::io::stderr(), "not checked: {note}");
-    None
 }
 
 #[async_trait]

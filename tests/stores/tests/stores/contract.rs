@@ -73,17 +73,17 @@ pub(crate) async fn get_eventually(store: &dyn LeaseStore, election: &str) -> Op
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_keeps_the_contract() {
-    if let Some(server) = Postgres::new().await {
-        check(server).await;
-    }
+    let server = Postgres::new().await;
+    check(server).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn kubernetes_keeps_the_contract() {
-    if let Some(server) = Kubernetes::new().await {
-        check(server).await;
-    }
+    let server = Kubernetes::new().await;
+    check(server).await;
 }
 
 async fn check(mut server: impl Server) {

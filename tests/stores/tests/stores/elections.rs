@@ -22,17 +22,17 @@ use std::time::{Duration, Instant};
 const TTL: Duration = Duration::from_secs(6);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_elects_one_leader() {
-    if let Some(server) = Postgres::new().await {
-        check(&server).await;
-    }
+    let server = Postgres::new().await;
+    check(&server).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn kubernetes_elects_one_leader() {
-    if let Some(server) = Kubernetes::new().await {
-        check(&server).await;
-    }
+    let server = Kubernetes::new().await;
+    check(&server).await;
 }
 
 async fn check(server: &dyn Server) {

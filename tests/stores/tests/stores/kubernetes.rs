@@ -52,10 +52,9 @@ fn assert_error<T: std::fmt::Debug>(result: Result<T, Error>, code: Code, parts:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn the_minimal_role_is_enough_and_errors_name_what_is_missing() {
-    let Some(mut server) = Kubernetes::new().await else {
-        return;
-    };
+    let mut server = Kubernetes::new().await;
     let verbs = ["get", "watch", "create", "update"];
     let [minimal, others @ ..] = GUESTS;
     server.grant(minimal, &verbs.join(","), Some("mine")).await;
@@ -173,10 +172,9 @@ async fn writes(server: &Kubernetes) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn a_lease_is_shared_with_client_go_in_both_directions() {
-    let Some(server) = Kubernetes::new().await else {
-        return;
-    };
+    let server = Kubernetes::new().await;
     let ours = |id| candidate(server.store(server.port()), id);
     let holder = async || {
         server
@@ -226,10 +224,9 @@ async fn a_lease_is_shared_with_client_go_in_both_directions() {
 
 /// client-go compares times in whole seconds, so it could miss a renewal in the same second as the previous one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn client_go_waits_for_a_short_ttl_after_the_last_renewal() {
-    let Some(server) = Kubernetes::new().await else {
-        return;
-    };
+    let server = Kubernetes::new().await;
     let store = server.store(server.port());
     // Both have a duration of 2 s in the Lease, which leaves no slack for the second one.
     for ttl_ms in [1000, 1980] {
@@ -274,10 +271,9 @@ async fn client_go_waits_for_a_short_ttl_after_the_last_renewal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn only_the_leader_writes_and_a_follower_needs_no_watch() {
-    let Some(server) = Kubernetes::new().await else {
-        return;
-    };
+    let server = Kubernetes::new().await;
     server
         .grant(GUESTS[0], "get,create,update", Some("polled"))
         .await;

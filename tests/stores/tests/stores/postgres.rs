@@ -38,10 +38,9 @@ async fn wait_for(server: &Postgres, query: &str, expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_store_works_with_the_roles_and_settings_of_a_shared_database() {
-    let Some(server) = Postgres::new().await else {
-        return;
-    };
+    let server = Postgres::new().await;
     bounded(missing_privileges_are_named(&server)).await;
     bounded(failed_logins_are_explained(&server)).await;
     bounded(the_password_file_can_change(&server)).await;
@@ -300,10 +299,9 @@ async fn only_an_asynchronous_commit_is_changed(server: &Postgres) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn sslmode_has_the_meaning_of_libpq() {
-    let Some(mut server) = Postgres::new().await else {
-        return;
-    };
+    let mut server = Postgres::new().await;
     let authority = |cluster| CertificateAuthority::create(&name(cluster)).unwrap();
     let (ours, theirs) = (authority("ours"), authority("theirs"));
     let issued = ours.server(&["localhost".to_owned()], 1).unwrap();
@@ -411,13 +409,12 @@ async fn sslmode_has_the_meaning_of_libpq() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn only_the_primary_is_used_and_pgbouncer_may_be_in_front_of_it() {
-    let (Some(primary), Some(mut standby)) = (Postgres::new().await, Postgres::new().await) else {
-        return;
-    };
-    if let Some((port, _process)) = primary.pgbouncer().await {
-        bounded(the_store_works_through_pgbouncer(&primary, port)).await;
-    }
+    let (primary, mut standby) = (Postgres::new().await, Postgres::new().await);
+    let (port, pgbouncer) = primary.pgbouncer().await;
+    bounded(the_store_works_through_pgbouncer(&primary, port)).await;
+    drop(pgbouncer);
 
     put(&*standby.store(standby.port()), "a", &held(1))
         .await

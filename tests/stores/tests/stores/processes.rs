@@ -28,17 +28,17 @@ const APPLICATION: &str =
     r#"env > "$0.new"; mv "$0.new" "$0"; while [ -e "$0" ]; do sleep 0.1; done; exit 7"#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn processes_elect_one_leader_on_postgres() {
-    if let Some(server) = Postgres::new().await {
-        Box::pin(check(server)).await;
-    }
+    let server = Postgres::new().await;
+    Box::pin(check(server)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver"]
 async fn processes_elect_one_leader_on_kubernetes() {
-    if let Some(server) = Kubernetes::new().await {
-        Box::pin(check(server)).await;
-    }
+    let server = Kubernetes::new().await;
+    Box::pin(check(server)).await;
 }
 
 async fn check(mut server: impl Server) {

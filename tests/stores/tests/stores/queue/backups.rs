@@ -9,10 +9,9 @@ use std::path::Path;
 use std::process::Output;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_backup_moves_a_queue_between_the_engines() {
-    let Some(server) = Postgres::new().await else {
-        return;
-    };
+    let server = Postgres::new().await;
     let dir = tempfile::tempdir().unwrap();
     let (file, last_dir) = (dir.path().join("backup"), dir.path().join("last"));
     // A payload of this size is stored outside the rows of a snapshot.

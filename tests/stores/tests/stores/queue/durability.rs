@@ -1,27 +1,22 @@
 //! Proves that the database alone has the whole state, and what happens when it crashes or loses commits.
 
-#[allow(unreachable_pub, reason = "it is a public module of quorate-tests")]
-#[path = "../../../../src/backlog.rs"]
-mod backlog;
-
 use super::{
     complete, config, connect, lease, payloads, start, status, wait_for_payloads, wait_for_rows,
     wait_for_status,
 };
-use backlog::Backlog;
+use quorate_processes::backlog::Backlog;
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::Postgres;
 use quorate_work_queue::machine::Lease;
 use quorate_work_queue::{JobId, Queue, State};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_backlog_beyond_the_memory_returns_from_the_database_and_its_rows_are_removed() {
     const MEMORY_BYTES: u64 = 64 << 20;
     const PAYLOAD_BYTES: u64 = 64 << 10;
     const JOBS: u64 = (MEMORY_BYTES + MEMORY_BYTES / 8) / PAYLOAD_BYTES;
-    let Some(server) = Postgres::new().await else {
-        return;
-    };
+    let server = Postgres::new().await;
     let mut config = config(server.port(), "quorate");
     config.memory_bytes = Some(MEMORY_BYTES);
     let backlog = async |node: &Queue| {
@@ -64,10 +59,9 @@ async fn a_backlog_beyond_the_memory_returns_from_the_database_and_its_rows_are_
 
 /// The server has `synchronous_commit = off`, and writes its log only every ten seconds.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_crash_of_the_server_loses_nothing_that_was_acknowledged() {
-    let Some(mut server) = Postgres::new().await else {
-        return;
-    };
+    let mut server = Postgres::new().await;
     let client = connect(server.port(), "app").await;
     let default = client.query_one("SHOW synchronous_commit", &[]).await;
     assert_eq!(default.unwrap().get::<_, &str>(0), "off");
@@ -92,10 +86,9 @@ async fn a_crash_of_the_server_loses_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn lost_commits_are_noticed_and_no_fencing_token_repeats() {
-    let Some(mut server) = Postgres::new().await else {
-        return;
-    };
+    let mut server = Postgres::new().await;
     let config = config(server.port(), "quorate");
     let nodes = [start(config.clone()).await, start(config.clone()).await];
 

@@ -18,13 +18,13 @@ struct Setup {
 }
 
 impl Setup {
-    async fn new() -> Option<Self> {
-        let server = Postgres::new().await?;
-        Some(Self {
+    async fn new() -> Self {
+        let server = Postgres::new().await;
+        Self {
             node: start(config(server.port(), "quorate")).await,
             client: connect(server.port(), "app").await,
             server,
-        })
+        }
     }
 
     async fn run(&self, statements: &str) {
@@ -41,10 +41,9 @@ impl Setup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn each_committed_row_becomes_one_job() {
-    let Some(setup) = Setup::new().await else {
-        return;
-    };
+    let setup = Setup::new().await;
     only_a_commit_adds_the_job(&setup).await;
     transactions_may_commit_out_of_order(&setup).await;
     arguments_may_be_text_json_or_jsonb(&setup).await;
@@ -168,10 +167,9 @@ async fn only_a_granted_role_may_call_it(setup: &Setup) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_rejected_row_is_kept_and_holds_up_no_other() {
-    let Some(setup) = Setup::new().await else {
-        return;
-    };
+    let setup = Setup::new().await;
     rejected_rows_wait_for_an_operator(&setup).await;
     the_row_of_a_full_queue_is_retried(&setup).await;
     setup.node.shutdown().await;

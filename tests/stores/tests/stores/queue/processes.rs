@@ -11,10 +11,9 @@ use quorate_work_queue::{CertFiles, ChangeRequest, Code, NodeId, Principal, Queu
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn several_processes_share_the_log() {
-    let Some(server) = Postgres::new().await else {
-        return;
-    };
+    let server = Postgres::new().await;
     Box::pin(followers_forward_and_take_over(
         &server,
         server.port(),
@@ -26,13 +25,11 @@ async fn several_processes_share_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn the_queue_works_through_pgbouncer() {
-    let Some(server) = Postgres::new().await else {
-        return;
-    };
-    if let Some((port, _process)) = server.pgbouncer().await {
-        Box::pin(followers_forward_and_take_over(&server, port, "pooled")).await;
-    }
+    let server = Postgres::new().await;
+    let (port, _process) = server.pgbouncer().await;
+    Box::pin(followers_forward_and_take_over(&server, port, "pooled")).await;
 }
 
 /// Removes the owner from the nodes, and returns it with its ID.

@@ -6,10 +6,9 @@ use quorate_store_tests::postgres::{PASSWORD, Postgres};
 use quorate_work_queue::{NodeConfig, Queue};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn an_unusable_database_is_explained_and_not_changed() {
-    let Some(server) = Postgres::new().await else {
-        return;
-    };
+    let server = Postgres::new().await;
     let port = server.port();
     for schema in ["used", "shared", "newer"] {
         let node = start(config(port, schema)).await;

@@ -1,0 +1,18 @@
+//! Finds the programs that `make setup` installs for the ignored tests.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+/// Returns the path of a program, which need not be in `PATH`.
+///
+/// # Panics
+/// The program is missing. The message names `make setup`.
+#[track_caller]
+pub fn find_program(name: &str) -> PathBuf {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/find-program.sh");
+    let found = Command::new(script).arg(name).output();
+    let found = found.expect("the script is in the repository");
+    let errors = String::from_utf8_lossy(&found.stderr);
+    assert!(found.status.success(), "{errors}");
+    PathBuf::from(String::from_utf8_lossy(&found.stdout).trim_end())
+}
