@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # check-compat-rust.sh: documents the workspace with each warning as an error, and fails if a public item breaks a user of the release.
 # check-compat-rust.sh --record: makes the workspace in the current directory the release.
-# Without Python, or with an unknown version of rustdoc, it only prints a note, unless the variable CI is set. See tests/compat/README.md.
+# Exits with 69 without Python, or with an unknown version of rustdoc. See tests/compat/README.md.
 set -euo pipefail
 
 # Cargo runs this script as its rustdoc. Only rustdoc gets to use unstable options, so that nothing is compiled again.
@@ -23,8 +23,8 @@ script=$(realpath "$0")
 root=${script%/*/*}
 [ "${1:-}" = --record ] || cd "$root"
 if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
-    echo 'not checked: the compatibility of the Rust API; install Python 3.11 or newer' >&2
-    exit ${CI:+1}
+    echo 'Python 3.11 or newer is missing; run make setup' >&2
+    exit 69
 fi
 
 documents=$(mktemp -d)
@@ -35,5 +35,5 @@ COMPAT_DOCUMENTS=$documents RUSTDOC=$script RUSTDOCFLAGS="-D warnings --cfg run_
 ${CARGO:-cargo} metadata --no-deps --format-version 1 > "$documents/metadata"
 
 export PYTHONPATH=$root/tests/compat PYTHONDONTWRITEBYTECODE=1
-python3 -m rust "$documents/metadata" "$documents" "$@" || { status=$?; [ $status = 69 ] && [ -z "${CI:-}" ] && exit 0; exit $status; }
+python3 -m rust "$documents/metadata" "$documents" "$@"
 python3 -m unittest --quiet test_rust

@@ -1,15 +1,11 @@
 #!/usr/bin/env bash
-# check-openapi.sh QUORATE VENV: compares the responses of this binary with its OpenAPI documents. Installs schemathesis into VENV.
-# Without Python, it only prints a note, unless the variable CI is set.
+# check-openapi.sh QUORATE VENV: compares the responses of this binary with its OpenAPI documents. VENV has schemathesis.
+# Exits with 69 unless `tools/setup.sh full` has installed its programs.
 set -euo pipefail
 quorate=$1 venv=$2
 cd "$(dirname "$0")/../tests/openapi"
 
-if ! python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
-    echo 'not checked: the OpenAPI documents; install Python 3.11 or newer, with venv' >&2
-    exit ${CI:+1}
-fi
-../../tools/install-venv.sh "$venv" requirements.txt
+../../tools/find-venv.sh "$venv" requirements.txt full
 
 export no_proxy=127.0.0.1 NO_PROXY=127.0.0.1
 dir=$(mktemp -d)

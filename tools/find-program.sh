@@ -3,8 +3,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
-command -v "$1" && exit
-for dir in /usr/sbin /usr/lib/postgresql/*/bin /usr/pgsql-*/bin "$target/tools/$1/bin" target/packages/*/usr/{bin,sbin} \
+# A copy below target/tools comes first, because that in PATH may have the wrong version.
+[ ! -x "$target/tools/$1/bin/$1" ] && command -v "$1" && exit
+for dir in "$target/tools/$1/bin" /usr/sbin /usr/lib/postgresql/*/bin /usr/pgsql-*/bin target/packages/*/usr/{bin,sbin} \
     "${KUBE_TOOLS:-target/kube/tools}/bin"; do
     [ -x "$dir/$1" ] && echo "$(cd "$dir" && pwd)/$1" && exit
 done

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# install-cargo-tool.sh NAME DIR: installs a subcommand of cargo, such as cargo-nextest, into DIR/bin, unless it is there or in PATH.
+# install-cargo-tool.sh NAME DIR: installs a subcommand of cargo, such as cargo-deny, into DIR/bin, unless it is there or in PATH.
 # It is downloaded from conda-forge if this host has micromamba, and compiled otherwise.
 set -euo pipefail
 PATH=$PATH:$2/bin

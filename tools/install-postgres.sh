@@ -4,12 +4,9 @@
 set -euo pipefail
 
 exit_if_found() {
-  for initdb in $(command -v initdb || true) /usr/lib/postgresql/*/bin/initdb /usr/pgsql-*/bin/initdb; do
-    if [ -x "$initdb" ]; then
-      dirname "$(readlink -f "$initdb")"
-      exit 0
-    fi
-  done
+  initdb=$("$(dirname "$0")/find-program.sh" initdb 2> /dev/null) || return 0
+  dirname "$(readlink -f "$initdb")"
+  exit 0
 }
 
 exit_if_found

@@ -1,10 +1,15 @@
 #!/usr/bin/env bash
-# install-venv.sh VENV REQUIREMENTS: creates a Python environment with these packages, unless it has them already.
+# install-venv.sh VENV REQUIREMENTS…: creates a Python environment with these packages, unless it has them already.
+# Exits with 69 if that fails.
 set -euo pipefail
-mkdir -p "$(dirname "$1")"
-exec 9> "$1.lock"
+venv=$1
+shift
+mkdir -p "$(dirname "$venv")"
+exec 9> "$venv.lock"
 flock 9
-cmp -s "$2" "$1/requirements.txt" && exit
-python3 -m venv --clear "$1"
-"$1/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$2" >&2
-cp "$2" "$1/requirements.txt"
+[ -x "$venv/bin/python" ] && cat "$@" | cmp -s - "$venv/requirements.txt" && exit
+if ! { python3 -m venv --clear "$venv" && "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "${@/#/--requirement=}"; } >&2; then
+    echo "cannot install $*; that needs Python 3.11 or newer with venv, and access to PyPI" >&2
+    exit 69
+fi
+cat "$@" > "$venv/requirements.txt"

@@ -1,17 +1,12 @@
 #!/usr/bin/env bash
-# lint-python.sh [--install]: checks the Python scripts of this repository with ruff, and all but their tests with mypy.
-# --install only installs these tools below target. Without Python, it only prints a note, unless the variable CI is set.
+# lint-python.sh [--install]: checks the Python package and the scripts of this repository with ruff, and all but their tests with mypy.
+# --install only installs these tools below target. The tests of Python share them. Exits with 69 if they cannot be installed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/lint-python
+venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/python
 
-if ! python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
-    echo 'not checked: the Python scripts; install Python 3.11 or newer, with venv' >&2
-    exit ${CI:+1}
-fi
-"$venv/bin/pip" --version > /dev/null 2>&1 || python3 -m venv --clear "$venv"
-"$venv/bin/pip" install --quiet --disable-pip-version-check \
-    --requirement clients/python/tests/requirements.txt --requirement tests/compat/requirements.txt
+python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null || { echo 'install Python 3.11 or newer, with venv' >&2; exit 69; }
+tools/install-venv.sh "$venv" clients/python/tests/requirements.txt tests/compat/requirements.txt
 [ "${1:-}" != --install ] || exit 0
 
 # The two exceptions are older than this check, and have no type annotations.
@@ -21,3 +16,8 @@ ruff=(--no-cache --quiet --line-length 120 --target-version py311 --config 'src 
 "$venv/bin/ruff" check "${ruff[@]}" "${files[@]}"
 printf '%s\n' "${files[@]}" | grep -v -e '/test_' -e '^tests/kube/' \
     | MYPYPATH=clients/python/src xargs "$venv/bin/mypy" --strict --python-version 3.11 --cache-dir "$venv/mypy"
+
+cd clients/python
+"$venv/bin/ruff" format --no-cache --check --quiet
+"$venv/bin/ruff" check --no-cache --quiet
+"$venv/bin/mypy" --cache-dir "$venv/mypy"

@@ -9,5 +9,6 @@ if ! command -v weed > /dev/null; then
     command -v micromamba > /dev/null || { echo 'weed is missing: put SeaweedFS in PATH, or install micromamba' >&2; exit 69; }
     micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge seaweedfs=4.18
 fi
+tools/install-venv.sh "${CARGO_TARGET_DIR:-target}/moto" tests/s3/requirements.txt
 [ $# -gt 0 ] || set -- "${CARGO:-cargo}" test --release --workspace --all-features --test cli --
-TEST_SEAWEEDFS=$(command -v weed) CI=true exec "$@" blobs::s3:: blobs::responses:: blobs::cleanup:: pipeline::watch_dir:: --skip stand_in
+TEST_SEAWEEDFS=$(command -v weed) exec "$@" --include-ignored blobs::s3:: blobs::responses:: blobs::cleanup:: pipeline::watch_dir:: --skip stand_in

@@ -2,7 +2,6 @@
 
 import functools
 import re
-import shutil
 import subprocess
 import unittest
 
@@ -40,7 +39,6 @@ class Metrics(unittest.TestCase):
             set(re.findall(r"alertname: (\w+)", (FILES / "alerts.test.yml").read_text())),
         )
 
-    @unittest.skipUnless(shutil.which("docker-compose"), "needs docker-compose")
     def test_the_compose_overlay_is_valid_and_prometheus_names_its_services(self):
         command = ["docker-compose", "-f", "docker-compose.yml", "-f", "observability.yml", "config", "--services"]
         services = subprocess.check_output(command, cwd=ROOT / "deploy/compose/work-queue", text=True).split()

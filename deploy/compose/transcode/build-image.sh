@@ -3,7 +3,8 @@
 # quorate/quorate:0.1.2 (`make images` first).
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
-tools/install-ffmpeg.sh
+# The image needs the ffmpeg of the system, because a copy below target does not run elsewhere.
+tools/install-debian.sh ffmpeg ffmpeg
 transcode=${TRANSCODE:-${CARGO_TARGET_DIR:-target}/debug/transcode}
 [ -x "$transcode" ] || "${CARGO:-cargo}" build -p transcode
 context=$(mktemp -d)

@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# setup.sh [full]: installs the programs that CI needs, unless they are there. `full` adds those of `make test-full`.
+# It continues after a failure. At the end, it names what is missing and exits with 69.
+set -uo pipefail
+[[ $* == '' || $* == full ]] || { echo "usage: ${0##*/} [full]" >&2; exit 2; }
+cd "$(dirname "$0")/.." || exit
+target=${CARGO_TARGET_DIR:-target}
+missing=
+
+# need NAME COMMAND…
+need() { "${@:2}" > /dev/null < /dev/null || missing+="${missing:+, }$1"; }
+
+install_python() {
+    has_python() { python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; }
+    has_python && return
+    [ "$(id -u)" = 0 ] && { apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y python3-venv; } >&2 && has_python
+}
+
+need 'Python 3.11 or newer with venv' install_python
+need ffmpeg tools/install-ffmpeg.sh
+need PostgreSQL tools/install-postgres.sh
+# The libraries come first, because the script stops at the package with the program.
+need PgBouncer tools/unpack-debian-program.sh pgbouncer libc-ares2 libcares2 libevent-2.1-7 libevent-2.1-7t64 pgbouncer
+need nginx tools/unpack-debian-program.sh nginx nginx
+need promtool tools/unpack-debian-program.sh promtool promtool prometheus
+need 'Kubernetes and Helm (from micromamba)' tests/kube/cluster tools
+need 'buf (from micromamba)' tools/install-conda.sh buf buf=1.66.0
+need moto tools/install-venv.sh "$target/moto" tests/s3/requirements.txt
+need 'the Python packages of the tests' tools/lint-python.sh --install
+need cargo-deny tools/install-cargo-tool.sh cargo-deny "$(realpath -m "$target")/tools/cargo-deny"
+need 'a running Docker' docker version
+need docker-compose tools/install-compose.sh
+
+if [ "$*" = full ]; then
+    need Chromium tools/install-debian.sh chromedriver chromium chromium-driver fonts-liberation
+    need schemathesis tools/install-venv.sh "$target/schemathesis" tests/openapi/requirements.txt
+    need Prometheus tools/unpack-debian-program.sh prometheus prometheus
+    need 'the Python packages for the metrics' tools/install-venv.sh "$target/observability/venv" tests/observability/requirements.txt
+fi
+
+[ -z "$missing" ] || { echo "still missing: $missing" >&2; exit 69; }
