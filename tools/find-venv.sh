@@ -2,5 +2,5 @@
 # find-venv.sh VENV REQUIREMENTS [full]: exits with 69 unless install-venv.sh has put these packages into this Python environment.
 set -euo pipefail
 [ -x "$1/bin/python" ] && [ -f "$1/requirements.txt" ] && ! grep -qvxFf "$1/requirements.txt" "$2" && exit
-echo "the Python environment $1 is missing or out of date; run make setup${3:+ and tools/setup.sh $3}" >&2
+echo "the Python environment $1 is missing or out of date; run make setup${3:+ FULL=1}" >&2
 exit 69
