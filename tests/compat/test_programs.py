@@ -8,7 +8,8 @@ from pathlib import Path
 from programs import openapi, snapshot
 from programs.guards import GUARDS
 
-PROTO, ERRORS, QUEUE = "proto/quorate/queue/v1/queue.proto", "python/quorate/_errors.py", "python/quorate/_queue.py"
+PROTO, ERRORS, QUEUE = "proto/quorate/queue/v1/queue.proto", "python/quorate/_errors.pyi", "python/quorate/_queue.pyi"
+VALUES, SCHEMA = "chart/values.yaml", "chart/values.schema.json"
 GET_QUEUE = "  rpc GetQueue(GetQueueRequest) returns (Queue);"
 # For each guard: a file, a text in it, its replacement, and a part of the message, or None if the change must pass.
 CHANGES = {
@@ -26,38 +27,56 @@ CHANGES = {
         (PROTO, "message GetQueueRequest {", "message GetQueueRequest { string new = 900;", None),
     ],
     "commands and flags": [
-        ("help.json", "\\n  purge ", "\\n    ", "quorate queue purge: is missing"),
-        ("help.json", "--slots <N>", "--threads <N>", "quorate work --slots: is missing"),
-        ("help.json", "[alias: --uid]", "", "quorate work --uid: is missing"),
-        ("help.json", "-o, --output", "    --output", "quorate -o: is missing"),
-        ("help.json", "--no-fetch-children\\n", "--no-fetch-children <N>\\n", "now needs a value"),
-        ("help.json", "[default: 5s]", "[default: 6s]", "quorate work --kill-grace: lost `default 5s`"),
-        ("help.json", "- yaml: ", "- toml: ", "lost `value yaml`"),
-        ("help.json", "[OPTIONS] [SUBJECT]", "[OPTIONS] <SUBJECT>", "quorate why: now needs argument 1"),
-        ("help.json", "work [OPTIONS]", "work [OPTIONS] --name <NAME>", "quorate work: now needs --name"),
-        ("help.json", "--slots <N>", "--threads <N>\\n          [alias: --slots]", None),
-        ("help.json", "--queue <QUEUE> --url <URL>", "--queue <QUEUE>", None),
+        ("help.txt", "\n  purge ", "\n    ", "quorate queue purge: is missing"),
+        ("help.txt", "--slots <N>", "--threads <N>", "quorate work --slots: is missing"),
+        ("help.txt", "[alias: --uid]", "", "quorate work --uid: is missing"),
+        ("help.txt", "-o, --output", "    --output", "quorate -o: is missing"),
+        ("help.txt", "--no-fetch-children\n", "--no-fetch-children <N>\n", "now needs a value"),
+        ("help.txt", "[default: 5s]", "[default: 6s]", "quorate work --kill-grace: lost `default 5s`"),
+        ("help.txt", "- yaml: ", "- toml: ", "lost `value yaml`"),
+        ("help.txt", "[OPTIONS] [SUBJECT]", "[OPTIONS] <SUBJECT>", "quorate why: now needs argument 1"),
+        ("help.txt", "work [OPTIONS]", "work [OPTIONS] --name <NAME>", "quorate work: now needs --name"),
+        ("help.txt", "--slots <N>", "--threads <N>\n          [alias: --slots]", None),
+        ("help.txt", "--queue <QUEUE> --url <URL>", "--queue <QUEUE>", None),
     ],
     "settings": [
-        ("configuration.md", "| `backup_keep`", "| `backups`", "backup_keep: is missing"),
-        ("configuration.md", "`RUST_LOG`", "`QUORATE_LOG`", "log: lost `variable RUST_LOG`"),
-        ("configuration.md", "`127.0.0.1:7272`", "`127.0.0.1:7000`", "lost `default 127.0.0.1:7272 in work-queue`"),
-        ("configuration.md", "| `backup_keep`", "| `new` | `QUORATE_NEW` |  | text |\n| `backup_keep`", None),
+        ("configuration.txt", "| `backup_keep`", "| `backups`", "backup_keep: is missing"),
+        ("configuration.txt", "`RUST_LOG`", "`QUORATE_LOG`", "log: lost `variable RUST_LOG`"),
+        ("configuration.txt", "`127.0.0.1:7272`", "`127.0.0.1:7000`", "lost `default 127.0.0.1:7272 in work-queue`"),
+        ("configuration.txt", "| `backup_keep`", "| `new` | `QUORATE_NEW` |  | text |\n| `backup_keep`", None),
     ],
     "metrics": [
-        ("metrics.md", "| `quorate_queue_depth`", "| `quorate_queue_length`", "quorate_queue_depth: is missing"),
-        ("metrics.md", "_depth` | gauge", "_depth` | counter", "lost `gauge`"),
-        ("metrics.md", "`outcome`:", "`result`:", "lost `label outcome`"),
-        ("metrics.md", "ready, delayed,", "ready,", "lost `state=delayed`"),
-        ("metrics.md", "ready, delayed,", "ready, new, delayed,", None),
+        ("metrics.txt", "| `quorate_queue_depth`", "| `quorate_queue_length`", "quorate_queue_depth: is missing"),
+        ("metrics.txt", "_depth` | gauge", "_depth` | counter", "lost `gauge`"),
+        ("metrics.txt", "`outcome`:", "`result`:", "lost `label outcome`"),
+        ("metrics.txt", "ready, delayed,", "ready,", "lost `state=delayed`"),
+        ("metrics.txt", "ready, delayed,", "ready, new, delayed,", None),
     ],
     "Python package": [
         (QUEUE, "def cancel(", "def abort(", "Queue.cancel"),
-        (QUEUE, "priority: int", "rank: int", "Parameter was removed (priority)"),
+        ("python/quorate/_election.pyi", "priority: int", "rank: int", "Parameter was removed (priority)"),
+        ("python/quorate/_options.pyi", "priority: int", "rank: int", "JobOptions.priority"),
         (QUEUE, "def cancel(self, job_id: str", "def cancel(self, job_id: str, why: str", "required (why)"),
         (ERRORS, "NotFound(Rejected)", "NotFound(QuorateError)", "quorate.NotFound: is no subclass of Rejected"),
-        ("python/quorate/__init__.py", '    "Retry",\n', "", "quorate.Retry"),
+        ("python/quorate/__init__.pyi", "'Retry', ", "", "quorate.Retry"),
         (QUEUE, "def cancel(self, job_id: str", 'def cancel(self, job_id: str, why: str = ""', None),
+    ],
+    "values of the chart": [
+        (VALUES, "clusterDomain:", "domain:", "values.clusterDomain: is missing"),
+        (VALUES, "size: 10Gi", "size: 20Gi", 'values.workQueue.storage.size: lost `default "10Gi"`'),
+        (VALUES, "port: 6443", "port: 6444", "values.networkPolicy.egress: lost"),
+        (VALUES, "leases: {}", "leases: []", "values.leases: lost"),
+        (VALUES, "  days: 365", "  days: 365\n  new: 1", None),
+        (SCHEMA, '"hasQuorate"', '"hasProgram"', "values.workers[].hasQuorate: is missing"),
+        (SCHEMA, '"cpu", "keda"', '"cpu"', "autoscaling.by: lost the value keda"),
+        (SCHEMA, '"minimum": 7', '"minimum": 8', "values.tls.days: has a stricter minimum"),
+        (SCHEMA, '["integer", "null"]', '"integer"', "values.scatterGather.replicas: lost the type null"),
+        (SCHEMA, '"image", "command"]', '"image", "command", "queue"]', "values.workers[].queue: is now required"),
+        (SCHEMA, "(s3|gs|az)", "(s3|gs)", "values.blobs.url: has a stricter pattern"),
+        (SCHEMA, '"propertyNames": {', '"propertyNames": {"minLength": 9, ', "leases[]: has a stricter minLength"),
+        (SCHEMA, '"egress": {', '"egress": {"items": {"type": "string"}, ', "egress[]: lost the type any"),
+        (SCHEMA, '"cpu", "keda"', '"cpu", "keda", "new"', None),
+        (SCHEMA, '"global":', '"new": {"type": "string"}, "global":', None),
     ],
 }
 
@@ -110,8 +129,7 @@ def document(schema):
 class Guards(unittest.TestCase):
     def test_each_guard_finds_breaks_and_accepts_additions(self):
         directory = self.enterContext(tempfile.TemporaryDirectory())
-        released, current = Path(directory, "released"), Path(directory, "current")
-        snapshot.load_release(released)
+        released, current = snapshot.RELEASED, Path(directory, "current")
         shutil.copytree(released, current)
         for name, guard in GUARDS.items():
             for file, old, new, message in CHANGES[name]:

@@ -116,6 +116,9 @@ class Items(unittest.TestCase):
         _, found = compare(before, {"base": "mod m { pub struct S(pub u16); } pub use m::S;", "lib": lib})
         self.assertEqual(found, ["lib::S.0: lost `u8`"])
 
+    def test_a_hidden_library_is_not_released(self):
+        self.assertEqual(document({"lib": "#![doc(hidden)] pub fn f() {}"}, None), {})
+
     def test_features_must_stay_and_enable_what_they_did(self):
         released = list_features("lib", FEATURES | {"default": ["server"]})
         self.assertEqual(

@@ -1,6 +1,7 @@
-"""Compares the programs, the `.proto` files and the Python package with those of the release, or records them."""
+"""Compares the programs, the `.proto` files, the Python package and the chart with the release, or records them."""
 
 import argparse
+import shutil
 import sys
 import tempfile
 from pathlib import Path
@@ -19,15 +20,15 @@ def main() -> None:
     parser.add_argument("--record", type=Path, metavar="SOURCE", help="replace the release with this source tree")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
-        released, current = Path(directory, "released"), Path(directory, "current")
+        current = Path(directory, "current")
         snapshot.take(arguments.quorate.absolute(), arguments.record or ROOT, current)
+        verdicts = [facts.report(name, guard(snapshot.RELEASED, current)) for name, guard in GUARDS.items()]
+        if not all(verdicts):
+            sys.exit("Keep what the release offers, and add new things beside it. See tests/compat/README.md.")
+        # A new record has passed the guards, so it includes all earlier releases.
         if arguments.record:
-            snapshot.save_release(current)
-            return
-        snapshot.load_release(released)
-        verdicts = [facts.report(name, guard(released, current)) for name, guard in GUARDS.items()]
-    if not all(verdicts):
-        sys.exit("Keep what the release offers, and add new things beside it. See tests/compat/README.md.")
+            shutil.rmtree(snapshot.RELEASED)
+            shutil.copytree(current, snapshot.RELEASED)
 
 
 main()

@@ -8,6 +8,17 @@ from facts import Facts
 ENTRY = re.compile(r"^(?:  (?=-\w[, \n]|[<\[])|      (?=--))(\S+(?: \S+)*)", re.MULTILINE)
 
 
+def join_pages(pages: dict[str, str]) -> str:
+    """Returns one text in which each page follows a line with its command."""
+    return "".join(f"==> {command} <==\n{page}" for command, page in pages.items())
+
+
+def split_pages(text: str) -> dict[str, str]:
+    """Reverses `join_pages`."""
+    _, *parts = re.split(r"^==> (.+) <==\n", text, flags=re.MULTILINE)
+    return dict(zip(parts[::2], parts[1::2], strict=True))
+
+
 def command_entries(page: str) -> list[str]:
     """Returns the name and the description of each subcommand."""
     section = page.partition("\nCommands:\n")[2].partition("\n\n")[0]

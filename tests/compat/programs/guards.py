@@ -6,7 +6,7 @@ from pathlib import Path
 
 import facts
 
-from . import commands, openapi, sources, tables
+from . import chart, commands, openapi, sources, tables
 
 Guard = Callable[[Path, Path], list[str]]
 
@@ -25,8 +25,9 @@ def documents(released: Path, current: Path) -> list[str]:
 GUARDS: dict[str, Guard] = {
     "OpenAPI documents": documents,
     ".proto files": lambda released, current: sources.proto_breaks(released / "proto", current / "proto"),
-    "commands and flags": listed("help.json", lambda text: commands.describe(json.loads(text))),
-    "settings": listed("configuration.md", tables.settings),
-    "metrics": listed("metrics.md", tables.metrics),
+    "commands and flags": listed("help.txt", lambda text: commands.describe(commands.split_pages(text))),
+    "settings": listed("configuration.txt", tables.settings),
+    "metrics": listed("metrics.txt", tables.metrics),
     "Python package": lambda released, current: sources.python_breaks(released / "python", current / "python"),
+    "values of the chart": lambda released, current: chart.breaks(released / "chart", current / "chart"),
 }

@@ -122,9 +122,10 @@ class Comparison:
                 yield from self.schemas(f"{place}.{name}", field, new["properties"][name])
             else:
                 yield f"{place}.{name}: is missing"
-        for key in ("items", "additionalProperties"):
-            if isinstance(old.get(key), dict) and isinstance(new.get(key, {}), dict):
-                yield from self.schemas(f"{place}[]", old[key], new.get(key, {}))
+        for key in ("items", "additionalProperties", "propertyNames"):
+            before, after = old.get(key, {}), new.get(key, {})
+            if isinstance(before, dict) and isinstance(after, dict) and (before or (after and self.is_request)):
+                yield from self.schemas(f"{place}[]", before, after)
         for index, (before, after) in enumerate(zip(old.get("prefixItems", []), new.get("prefixItems", []))):
             yield from self.schemas(f"{place}[{index}]", before, after)
         if "enum" in new:

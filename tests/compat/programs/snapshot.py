@@ -1,21 +1,20 @@
 """Collects what the programs and their sources offer into a directory."""
 
-import gzip
 import json
 import os
 import re
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 import urllib.request
 from pathlib import Path
 
-from .commands import subcommands
+from .commands import join_pages, subcommands
+from .sources import write_stubs
 
-RELEASED = Path(__file__).resolve().parents[1] / "released/programs.tar.gz"
+RELEASED = Path(__file__).resolve().parents[1] / "released/programs"
 PROGRAMS = [
     "quorate",
     "quorate-bench",
@@ -32,33 +31,21 @@ ENVIRONMENT = {"PATH": os.defpath, "COLUMNS": "200"}
 def take(quorate: Path, source: Path, snapshot: Path) -> None:
     """Fills the directory `snapshot` from the binary `quorate`, the programs beside it, and their source tree."""
     shutil.copytree(source / "proto/proto", snapshot / "proto")
-    shutil.copytree(source / "clients/python/src", snapshot / "python", ignore=shutil.ignore_patterns("__pycache__"))
-    for page in ("configuration.md", "metrics.md"):
-        shutil.copy(source / "docs" / page, snapshot)
+    write_stubs(source / "clients/python/src", snapshot / "python")
+    # The copies are no pages of the manual, and their links lead nowhere.
+    for page in "configuration", "metrics":
+        shutil.copy(source / f"docs/{page}.md", snapshot / f"{page}.txt")
+    (snapshot / "chart").mkdir()
+    for file in "values.yaml", "values.schema.json":
+        shutil.copy(source / "deploy/helm/quorate" / file, snapshot / "chart")
     pages: dict[str, str] = {}
     for name in PROGRAMS:
         program = quorate if name == "quorate" else quorate.with_name(name)
         if not program.is_file():
             sys.exit(f"{program} is missing; build it with: cargo build --workspace --all-features")
         pages |= help_pages(program, [name])
-    (snapshot / "help.json").write_text(json.dumps(pages, indent=1))
-    (snapshot / "openapi.json").write_text(json.dumps(openapi_documents(quorate), indent=1))
-
-
-def save_release(snapshot: Path) -> None:
-    """Replaces the snapshot of the release. The archive has no times or owners, so that it is reproducible."""
-    with gzip.GzipFile(RELEASED, "w", mtime=0) as file, tarfile.open(fileobj=file, mode="w") as archive:
-        for path in sorted(filter(Path.is_file, snapshot.rglob("*"))):
-            entry = tarfile.TarInfo(str(path.relative_to(snapshot)))
-            entry.size = path.stat().st_size
-            with path.open("rb") as content:
-                archive.addfile(entry, content)
-
-
-def load_release(snapshot: Path) -> None:
-    """Creates the directory `snapshot` with the snapshot of the release."""
-    snapshot.mkdir()
-    subprocess.run(["tar", "--extract", "--touch", "--file", RELEASED], cwd=snapshot, check=True)
+    (snapshot / "help.txt").write_text(join_pages(pages))
+    (snapshot / "openapi.json").write_text(json.dumps(openapi_documents(quorate), indent=1) + "\n")
 
 
 def help_pages(program: Path, words: list[str]) -> dict[str, str]:

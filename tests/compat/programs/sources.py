@@ -1,5 +1,6 @@
 """Runs the tools that compare source files: buf for the `.proto` files, and griffe for the Python package."""
 
+import ast
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,18 @@ def proto_breaks(released: Path, current: Path) -> list[str]:
     command = ["buf", "breaking", "--config", config, "--against", str(released.resolve())]
     done = subprocess.run(command, cwd=current, capture_output=True, text=True, check=False)
     return ((done.stdout + done.stderr).splitlines() or ["buf has failed"]) if done.returncode else []
+
+
+def write_stubs(sources: Path, stubs: Path) -> None:
+    """Copies the Python modules without the bodies of functions, except for `__init__`, which defines attributes."""
+    for source in sources.rglob("*.py"):
+        module = ast.parse(source.read_text())
+        for node in ast.walk(module):
+            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name != "__init__":
+                node.body = [ast.Expr(ast.Constant(...))]
+        stub = stubs / source.relative_to(sources).with_suffix(".pyi")
+        stub.parent.mkdir(parents=True, exist_ok=True)
+        stub.write_text(ast.unparse(module) + "\n")
 
 
 def python_breaks(released: Path, current: Path) -> list[str]:

@@ -24,13 +24,13 @@ def main() -> None:
     # Rustdoc's files become millions of objects without cycles. The collector would double the time.
     gc.disable()
     packages = json.loads(arguments.metadata.read_bytes())["packages"]
-    if arguments.record:
-        RELEASED.write_text(facts.dump(list_packages(packages, arguments.documents, None)))
-        return
     released = facts.parse(RELEASED.read_text())
     found = facts.breaks(released, list_packages(packages, arguments.documents, released))
     if not facts.report("Rust API", excuse(found, (COMPAT / "exceptions.txt").read_text(), released)):
         sys.exit("Keep the released items, and add new ones beside them. See tests/compat/README.md.")
+    # A new record has passed the guard, so it includes all earlier releases.
+    if arguments.record:
+        RELEASED.write_text(facts.dump(list_packages(packages, arguments.documents, None)))
 
 
 main()

@@ -126,7 +126,8 @@ class Workspace:
         """Returns each documented path of each crate."""
         for crate in self.crates:
             root = Item(crate, crate.document["root"])
-            yield from self._walk(Export(crate.name, root, crate, ()), ())
+            if root.is_public:
+                yield from self._walk(Export(crate.name, root, crate, ()), ())
 
     def _walk(self, export: Export, parents: tuple[Item, ...]) -> Iterator[Export]:
         if export.path in TEST_HOOK_PATHS:

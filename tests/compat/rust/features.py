@@ -8,7 +8,7 @@ from functools import cache
 from typing import Any
 
 # Only the tests of Quorate enable these, so neither they nor their items are released.
-TEST_HOOKS = {"planted-bugs", "next-level", "sim"}
+TEST_HOOKS = {"planted-bugs", "next-level", "sim", "simulation"}
 # Rustdoc prints a condition in the debug format of the compiler, where `(#0)` ends a source position.
 TOKEN = re.compile(r'\(#\d+\)|(\w+)\(|name: "(\w+)", value: (?:Some\("([^"]*)"\)|None)|(\))')
 

@@ -18,7 +18,8 @@ def list_packages(packages: list[Any], documents: Path, released: Facts | None) 
     found: Facts = {}
     crates = []
     for package in (package for package in packages if package["publish"] != []):
-        targets = {(target["kind"][0], target["name"]) for target in package["targets"]}
+        # Rustdoc writes no file for a library with `doc = false`.
+        targets = {(it["kind"][0], it["name"]) for it in package["targets"] if it["doc"] or it["kind"] == ["bin"]}
         found[f"crate {package['name']}"] = {f"{kind} {name}" for kind, name in targets if kind in ("lib", "bin")}
         found |= list_features(package["name"], package["features"])
         for library in (name for kind, name in targets if kind == "lib"):

@@ -1,0 +1,31 @@
+"""The command `python -m quorate worker MODULE`."""
+import argparse
+import importlib
+import inspect
+import logging
+import os
+import sys
+from collections.abc import Sequence
+from functools import partial
+from types import FunctionType
+from typing import Any
+from ._client import log
+from ._errors import QuorateError
+from ._processes import run_in_processes
+from ._worker import Worker, is_importing, run_workers
+PROCESSES_MAX = 1000
+
+class _UsageError(Exception):
+    pass
+
+def _parser() -> argparse.ArgumentParser:
+    ...
+
+def _workers_of(target: str) -> list[Worker[Any]]:
+    ...
+
+def load(targets: Sequence[str], log_level: str) -> list[Worker[Any]]:
+    ...
+
+def main() -> int:
+    ...

@@ -1,0 +1,6 @@
+"""The app, through which Django finds the command."""
+from django.apps import AppConfig
+
+class QuorateConfig(AppConfig):
+    name = 'quorate.django'
+    label = 'quorate'
