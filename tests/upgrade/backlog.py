@@ -80,7 +80,6 @@ def drain(node: Server) -> None:
 
 
 def test(stack: ExitStack, directory: Path, old: Path, present: Path) -> None:
-    directory.mkdir()
     cluster = Cluster(stack, "work-queue", directory, old, "--memory-bytes", MEMORY_BYTES)
     first = cluster.nodes[0]
     fill(first)

@@ -1,10 +1,9 @@
 //! `load produce|work|lead SERVERS` generates load with the released Rust libraries, until its standard input ends.
 //!
 //! build-commit.sh compiles it within the released commit. It prints one event per line, as load.py does.
-//! `load store SERVERS BLOBS` is for record_corpus.py.
 
 use quorate_leader_election::Election;
-use quorate_work_queue::{Blobs, Context, Job, JobError, Queue, Worker};
+use quorate_work_queue::{Context, Job, JobError, Queue, Worker};
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -30,8 +29,7 @@ async fn main() -> Outcome {
         [role, servers] if role == "produce" => produce(servers, &stop).await,
         [role, servers] if role == "work" => work(servers, &stop).await,
         [role, servers] if role == "lead" => lead(servers, &stop).await,
-        [role, servers, blobs] if role == "store" => store(servers, blobs).await,
-        _ => Err("usage: load produce|work|lead SERVERS, or load store SERVERS BLOBS".into()),
+        _ => Err("usage: load produce|work|lead SERVERS".into()),
     }
 }
 
@@ -77,12 +75,5 @@ async fn lead(servers: &str, stop: &CancellationToken) -> Outcome {
         guard.resign().await?;
     }
     election.shutdown().await;
-    Ok(())
-}
-
-/// Enqueues a payload that is too large for the log, which only the Rust library moves to the blob store.
-async fn store(servers: &str, blobs: &str) -> Outcome {
-    let queue = Queue::connect(servers)?.blobs(Blobs::open(blobs)?);
-    queue.enqueue("large", &"x".repeat(66_000)).await?;
     Ok(())
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`record_corpus.py QUORATE OUT` records the data that a released binary stores, and what it reports about that data.
 
-cli/tests/cli/released_data.rs repeats the recorded requests with the present build. README.md describes the files.
+README.md describes the files, and names the tests that open them with the present build.
 """
 
 import json
@@ -14,6 +14,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import record_elections
+import record_local
+from stores import Postgres
 from support import Server, run, send, spawn, until
 
 DAY_MS = 86_400_000
@@ -21,6 +24,9 @@ HOUR_MS = 3_600_000
 NEVER = "2200-01-01T00:00:00Z"
 KEYED = {"request": "POST /v1/queues/keyed/jobs", "body": {"payload": 1}, "headers": {"Idempotency-Key": "once"}}
 WINDOW = {"payload": 1, "dedupe_key": "window", "dedupe": {"window_ms": 300 * DAY_MS}}
+SHORT_KEY = {"Idempotency-Key": "short", "Idempotency-Key-Ttl": "1800"}
+# Level 1 rejects a payload of this size. The recorded responses leave it out.
+LARGE = "x" * 66_000
 # Sentences for people, which may be reworded, and estimates.
 UNSTABLE = {"detail", "eta_ms", "oldest_age_ms", "lease", "valid_for_ms"}
 # Its first attempt saves a checkpoint that is too large for the log, and fails.
@@ -149,8 +155,39 @@ def add_schedules_and_pipelines(server: Server) -> None:
     server.api(f"POST {path}/items", {"first": 1, "items": [{"payload_base64": "AP8="}]})
 
 
+def add_level_2(server: Server) -> None:
+    """Adds time limits, a key with its own lifetime, and a resumed run with a stage that emits nothing."""
+    server.api("PUT /v1/queues/limited", {"timeout_ms": DAY_MS, "max_attempts": 1})
+    job = server.enqueue("limited", payload="too slow", timeout_ms=1000)
+    server.lease("limited", lease_ms=2000)
+    until("the time limit ends", lambda: server.api(f"GET /v1/jobs/{job}")["state"] == "dead")
+    server.enqueue("limited", payload="running")
+    server.lease("limited")
+    server.enqueue("lasting", payload="limited", timeout_ms=HOUR_MS)
+    tick = {"payload": "tick", "timeout_ms": HOUR_MS}
+    server.api("PUT /v1/schedules/limited", {"queue": "ticks", "job": tick, "cron": "0/5 * * * *", "paused": True})
+    server.api("POST /v1/queues/keyed/jobs", {"payload": 1}, SHORT_KEY)
+
+    def define(command: str) -> None:
+        stage = {"name": "scan", "emits": True, "command": [command], "job": {"timeout_ms": HOUR_MS}}
+        server.api("PUT /v1/pipelines/resumed", {"stages": [stage], "free_intermediate_files": True})
+
+    define("false")
+    started = server.api("POST /v1/pipelines/resumed/runs", {"items": [{"payload": "empty"}, {"payload": "dead"}]})
+    server.settle("resumed--scan", "complete")
+    server.settle("resumed--scan", "fail", error="broken", retry=False)
+    define("true")
+    server.api(f"POST /v1/pipelines/resumed/runs/{started['id']}/resume", {})
+
+
+def add_rows(server: Server) -> None:
+    """Adds everything that needs no blob store."""
+    for add in add_jobs, add_sharing, add_batches, add_schedules_and_pipelines, add_level_2:
+        add(server)
+
+
 def add_files(server: Server, quorate: Path, blobs: Path) -> None:
-    """Adds inputs, outputs, logs, a checkpoint, a large payload, and a file to which nothing refers."""
+    """Adds inputs, outputs, logs, a checkpoint, and a file to which nothing refers."""
     server.api("PUT /v1/blob-store", {"keep_ms": 30 * DAY_MS, "interval_ms": 0, "quota_bytes": 1 << 30})
     server.api("PUT /v1/queues/files", {"backoff": {"initial_ms": DAY_MS, "max_ms": DAY_MS}})
     client = ("--servers", server.url, "--blobs", blobs.as_uri())
@@ -165,15 +202,13 @@ def add_files(server: Server, quorate: Path, blobs: Path) -> None:
     worker.wait()
     server.api(f"POST /v1/jobs/{job['id']}/retry")
     server.enqueue("uploaded", payload=1, inputs=[server.api("PUT /v1/blobs/own/name.txt", b"uploaded\n")])
-    run(quorate.with_name("load"), "store", server.url, blobs.as_uri())
     folder = server.api("GET /v1/blob-store")["folder"]
     server.api(f"PUT /v1/blobs/{folder}submitted/{'0' * 64}/{'1' * 32}/unused.txt", b"unused\n")
     assert server.api("POST /v1/blob-store/gc", {})["unused_files"] == 1
 
 
 def fill_queue(server: Server, quorate: Path, blobs: Path) -> None:
-    for add in add_jobs, add_sharing, add_batches, add_schedules_and_pipelines:
-        add(server)
+    add_rows(server)
     add_files(server, quorate, blobs)
 
 
@@ -205,12 +240,14 @@ def queue_requests(server: Server) -> Iterator[dict[str, Any]]:
     """Yields requests that read everything, and then those that show what only has an effect."""
     paths = [f"/v1/{name}" for name in ("queues", "batches", "workers", "schedules", "pipelines", "blob-store")]
     paths += ["/v1/queues/lasting", "/v1/pipelines/graph?version=1", "/v1/pipelines/graph/runs"]
+    paths += ["/v1/pipelines/resumed/runs"]
     paths += [f"/v1/queues/{it['name']}/jobs" for it in server.list_all("/v1/queues")]
     paths += [f"/v1/batches/{it['id']}/results" for it in server.list_all("/v1/batches")]
     paths += [f"/v1/pipelines/graph/runs/{it['id']}/results" for it in server.list_all("/v1/pipelines/graph/runs")]
     paths += [f"/v1/jobs/{it['id']}/items" for it in server.list_all("/v1/queues/graph--all/jobs")]
     yield from ({"request": f"GET {path}"} for path in paths)
     yield KEYED
+    yield KEYED | {"headers": SHORT_KEY}
     yield {"request": "POST /v1/queues/keyed/jobs", "body": WINDOW}
     yield {"request": "POST /v1/batches", "body": {"queue": "open", "key": "open"}}
     for queue in "states", "shared", "joins":
@@ -232,18 +269,24 @@ def common(first: Any, second: Any) -> Any:
         assert first == second, (first, second)
         return first
     kept = [name for name, value in first.items() if isinstance(value, dict | list) or value == second[name]]
-    return {name: common(first[name], second[name]) for name in kept if name not in UNSTABLE}
+    return {name: common(first[name], second[name]) for name in kept if name not in UNSTABLE and first[name] != LARGE}
 
 
 def observe(quorate: Path, pattern: str, source: Path) -> list[dict[str, Any]]:
-    """Starts a server on a copy of a data directory, or on a restored backup. Returns requests with their responses."""
+    """Starts a server from a data directory, a dump or a backup. Returns requests with their responses."""
     with ExitStack() as stack:
         server = Server(stack, pattern, Path(stack.enter_context(tempfile.TemporaryDirectory())) / "data")
         if source.is_dir():
             shutil.copytree(source, server.data)
+        elif source.suffix == ".sql":
+            database = Postgres(stack)
+            database.psql("--file", source)
+            server.arguments += ["--store", database.url]
         else:
             run(quorate, "cluster", "restore", pattern, "--from", source, "--data-dir", server.data, "--node-id", 1)
         server.start(quorate)
+        if source.suffix == ".sql":
+            until("the row of the inbox is a job", lambda: send(server.address, "GET /v1/queues/inbox")[0] == 200)
         requests = (queue_requests if pattern == "work-queue" else election_requests)(server)
         return [it | {"response": server.api(it["request"], it.get("body"), it.get("headers", {}))} for it in requests]
 
@@ -273,6 +316,8 @@ def record(quorate: Path, pattern: str, fill: Callable[[Server, Path, Path], Non
         shutil.copytree(server.data, out / "log", ignore=shutil.ignore_patterns("lock"))
 
         server.start(quorate)
+        if pattern == "work-queue":
+            server.enqueue("large", payload=LARGE)
         run(quorate, "cluster", "snapshot", "--to", out / "backup", "--servers", server.url)
         path = "/v1/queues" if pattern == "work-queue" else "/v1/elections"
         assert send(server.address, f"PUT {path}/after-snapshot", {})[0] == 200
@@ -280,17 +325,57 @@ def record(quorate: Path, pattern: str, fill: Callable[[Server, Path, Path], Non
         shutil.copytree(server.data, out / "snapshot", ignore=shutil.ignore_patterns("lock"))
         assert list(out.glob("snapshot/snapshot-*")) and not list(out.glob("log/snapshot-*"))
         if options:
+            assert list(out.glob("snapshot/values-*"))
             shutil.copytree(blobs, out / "blobs")
     for name in "log", "snapshot", "backup":
         record_responses(quorate, pattern, out / name)
+
+
+def record_postgres(quorate: Path, out: Path) -> None:
+    """Dumps a schema with a snapshot, later entries, a killed owner, and a rejected and a waiting row in its inbox."""
+    with ExitStack() as stack:
+        database, work = Postgres(stack), Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        server = Server(stack, "work-queue", work / "data", "--store", database.url).start(quorate)
+        add_rows(server)
+        assert send(server.address, "POST /v1/cluster/snapshot")[0] == 200
+        until("the database has a snapshot", lambda: database.sql("SELECT idx FROM quorate.snapshots"))
+        server.enqueue("after-snapshot", payload="from REST")
+        database.sql("SELECT quorate.enqueue('after-snapshot', '\"from SQL\"'), quorate.enqueue('wrong name', '1')")
+        until("only a rejected row is left", lambda: database.sql("SELECT reason > '' FROM quorate.inbox") == "t")
+        server.process.kill()
+        server.process.wait()
+        database.sql("""SELECT quorate.enqueue('inbox', '"waiting"', '{"priority":1}')""")
+        out.write_text(database.dump("--schema=quorate"))
+    record_responses(quorate, "work-queue", out)
+
+
+def without_mask(data: bytes) -> bytes:
+    """Cancels the pattern of eight bytes with which a frame is XORed, so that a longer text can be found in it."""
+    return bytes(first ^ second for first, second in zip(data, data[8:]))
+
+
+def check_is_portable(out: Path) -> None:
+    """Removes empty directories, as git does, and checks that no file names a directory of the recording."""
+    temporary = f"{tempfile.gettempdir()}/".encode()
+    for path in sorted(out.rglob("*"), reverse=True):
+        if path.is_file():
+            assert without_mask(temporary) not in without_mask(path.read_bytes()), path
+        elif not any(path.iterdir()):
+            path.rmdir()
 
 
 def main() -> None:
     if len(sys.argv) != 3 or Path(sys.argv[2]).exists():
         sys.exit("usage: record_corpus.py QUORATE OUT; OUT must be a new directory, because a corpus never changes")
     quorate, out = (Path(argument).resolve() for argument in sys.argv[1:])
-    record(quorate, "work-queue", fill_queue, out / "work-queue")
-    record(quorate, "leader-election", fill_elections, out / "leader-election")
+    with tempfile.TemporaryDirectory(prefix="quorate-corpus-") as directory:
+        tempfile.tempdir = directory
+        record(quorate, "work-queue", fill_queue, out / "work-queue")
+        record(quorate, "leader-election", fill_elections, out / "leader-election")
+        record_postgres(quorate, out / "work-queue/postgres.sql")
+        record_elections.record(quorate, out / "leader-election")
+        record_local.record(quorate, out / "local")
+        check_is_portable(out)
 
 
 if __name__ == "__main__":

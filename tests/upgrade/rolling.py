@@ -3,11 +3,12 @@
 import json
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from releases import Build
 from support import HERE, TIMEOUT, Server, free_address, run, send, spawn, until
 
 # With this variable, a build with the feature `next-level` knows one more level. Other builds ignore it.
@@ -17,18 +18,21 @@ EVENTS_PER_STEP = 3
 
 
 class Cluster:
-    """Three nodes of one pattern."""
+    """Three nodes of one pattern, with Raft or with their log in the database at the URL `store`."""
 
-    def __init__(self, stack: ExitStack, pattern: str, directory: Path, quorate: Path, *options: object) -> None:
+    def __init__(
+        self, stack: ExitStack, pattern: str, directory: Path, quorate: Path, *options: object, store: str | None = None
+    ) -> None:
         peers = ",".join(f"{node}={free_address(stack)}" for node in (1, 2, 3))
-        self.nodes = [
-            Server(stack, pattern, directory / f"{pattern}-{node}", "--node-id", node, "--peers", peers, *options)
-            for node in (1, 2, 3)
-        ]
+        self.nodes = []
+        for number in 1, 2, 3:
+            engine = ("--store", store) if store else ("--node-id", number, "--peers", peers)
+            self.nodes.append(Server(stack, pattern, directory / f"{pattern}-{number}", *engine, *options))
         self.servers = ",".join(node.url for node in self.nodes)
         for node in self.nodes:
             node.launch(quorate)
         self.wait_until_ready()
+        self.first_level = self.level()
 
     def describe(self) -> Any:
         return self.nodes[0].api("GET /v1/cluster")
@@ -58,7 +62,7 @@ class Cluster:
         self.wait_until_ready()
 
     def value_files(self) -> list[Path]:
-        return [file for node in self.nodes for file in node.data.glob("values-*")]
+        return [file for node in self.nodes for file in node.data.rglob("values-*")]
 
     def level(self) -> int:
         return int(self.describe()["level"])
@@ -70,14 +74,17 @@ class Cluster:
 class Load:
     """A producer, a worker and a candidate in each language, and the checks of what they report."""
 
-    def __init__(self, stack: ExitStack, directory: Path, released: Path, queue: Cluster, election: Cluster) -> None:
+    def __init__(self, stack: ExitStack, directory: Path, old: Build, queue: Cluster, election: Cluster | None) -> None:
         self.queue, self.file, self.log = queue.nodes[0], directory / "events", directory / "load.log"
         self.results: dict[str, str] = {}
-        package = {"PYTHONPATH": str(released / "source/clients/python/src")}
+        package = {"PYTHONPATH": str(old.python / "src")}
+        self.has_rust = old.rust is not None
+        programs = [[sys.executable, str(HERE / "load.py")], *([[str(old.rust / "load")]] if old.rust else [])]
         self.processes = [
             (role, spawn(stack, [*program, role, cluster.servers], self.log, package, self.file))
-            for program in ([str(released / "bin/load")], [sys.executable, str(HERE / "load.py")])
+            for program in programs
             for role, cluster in (("produce", queue), ("work", queue), ("lead", election))
+            if cluster
         ]
 
     def events(self, kind: str | None = None) -> list[list[str]]:
@@ -122,7 +129,7 @@ class Load:
         self.check_jobs(jobs)
         tokens = [int(token) for _, _, token in self.events("led")]
         assert tokens == sorted(set(tokens)), f"the tokens of the leaders do not increase: {tokens}"
-        return f"{len(jobs)} jobs, {len(tokens)} leaderships"
+        return f"{len(jobs)} jobs" + (f", {len(tokens)} leaderships" if tokens else "")
 
     def check_jobs(self, jobs: dict[str, Any]) -> None:
         acknowledged = {(job_id, payload) for _, _, job_id, payload in self.events("enqueued")}
@@ -135,9 +142,10 @@ class Load:
             # If the cluster forgets a completion, the job runs more often than it has attempts.
             assert job["result"] in runs[job_id] and len(runs[job_id]) <= len(job["attempts"]), (job, runs[job_id])
             assert [attempt["outcome"] for attempt in job["attempts"]].count("completed") == 1, job
-        by_rust = {result for language, _, _, result in self.events("ran") if language == "rust"}
-        [[_, _, completions]] = self.events("completed")
-        assert int(completions) <= len(by_rust & set(self.results.values())), "an acknowledged completion is missing"
+        if self.has_rust:
+            by_rust = {result for language, _, _, result in self.events("ran") if language == "rust"}
+            [[_, _, count]] = self.events("completed")
+            assert int(count) <= len(by_rust & set(self.results.values())), "an acknowledged completion is missing"
         attempts = sorted((it["started_at"], it["fencing_token"]) for job in jobs.values() for it in job["attempts"])
         tokens = [token for _, token in attempts]
         assert tokens == sorted(set(tokens)), f"the tokens of the attempts do not increase: {attempts}"
@@ -148,7 +156,7 @@ def check_early_activation_is_refused(cluster: Cluster, present: Path) -> None:
         status, text = send(cluster.nodes[0].address, "POST /v1/cluster/upgrade", {"level": level})
         assert status == 409, (status, text)
     run(present, "cluster", "upgrade", "--servers", cluster.servers)
-    assert cluster.level() == 1
+    assert cluster.level() == cluster.first_level
 
 
 def activate(cluster: Cluster, old: Path, present: Path) -> int:
@@ -157,41 +165,54 @@ def activate(cluster: Cluster, old: Path, present: Path) -> int:
     activated = json.loads(run(present, "cluster", "upgrade", "--servers", cluster.servers, "-o", "json"))
     assert activated["level"] == level, activated
     until("the level is active", lambda: all(node.api("GET /v1/cluster")["level"] == level for node in cluster.nodes))
-    if level > 1:
+    if level > cluster.first_level:
         cluster.check_refuses(old, present)
     return level
 
 
-def test(stack: ExitStack, directory: Path, released: Path, present: Path) -> None:
-    old = released / "bin/quorate"
-    clusters = queue, election = [Cluster(stack, it, directory, old) for it in ("work-queue", "leader-election")]
-    leader = election.nodes[0].api("PUT /v1/elections/held/candidates/a", {"ttl_ms": 3_600_000, "wait_ms": 10_000})
-    queue.nodes[0].enqueue("held", payload=1)
-    lease = queue.nodes[0].lease("held")
-    load = Load(stack, directory, released, queue, election)
+def roll(
+    clusters: list[Cluster], load: Load, old: Build, present: Path, after_step: Callable[[], None] = lambda: None
+) -> None:
+    """Upgrades, rolls back, upgrades and activates the clusters, of which the first is the work queue."""
+    queue, node = clusters[0], clusters[0].nodes[0]
+    assert queue.first_level == old.release.queue_level
+    node.enqueue("held", payload=1)
+    lease = node.lease("held")
     load.wait_for_progress()
 
-    for step, quorate in ("upgrade", present), ("rollback", old), ("second upgrade", present):
+    for step, quorate in ("upgrade", present), ("rollback", old.quorate), ("second upgrade", present):
         for index in range(3):
             for cluster in clusters:
                 cluster.replace(index, quorate)
                 if index == 1:
                     check_early_activation_is_refused(cluster, present)
+            after_step()
             load.wait_for_progress()
-        assert [cluster.level() for cluster in clusters] == [1, 1] and not queue.value_files()
+        assert all(cluster.level() == cluster.first_level for cluster in clusters)
+        assert bool(queue.value_files()) == (queue.first_level > 1)
         print(f"ok: {step}", flush=True)
 
-    levels = [activate(cluster, old, present) for cluster in clusters]
+    levels = [activate(cluster, old.quorate, present) for cluster in clusters]
     for index in range(3):
         load.wait_for_progress()
         for cluster in clusters:
             cluster.replace(index, present)
+        after_step()
     load.wait_for_progress()
     print(f"ok: activation of the levels {levels}; {load.finish()}", flush=True)
 
+    node.api(f"POST /v1/leases/{lease['lease_id']}/complete", {"result": 1})
+    if old.rust:
+        run(old.rust / "quickstart", queue.servers)
+    run(old.quorate, "cluster", "status", "--servers", queue.servers)
+    print(f"ok: a lease of {old.release.version} has lasted, and its clients still work", flush=True)
+
+
+def test(stack: ExitStack, directory: Path, old: Build, present: Path) -> None:
+    queue, election = (Cluster(stack, it, directory, old.quorate) for it in ("work-queue", "leader-election"))
+    assert election.first_level == 1
+    leader = election.nodes[0].api("PUT /v1/elections/held/candidates/a", {"ttl_ms": 3_600_000, "wait_ms": 10_000})
+    roll([queue, election], Load(stack, directory, old, queue, election), old, present)
     token = {"fencing_token": leader["fencing_token"]}
     assert election.nodes[0].api("POST /v1/elections/held/check", token)["current"]
-    queue.nodes[0].api(f"POST /v1/leases/{lease['lease_id']}/complete", {"result": 1})
-    run(released / "bin/quickstart", queue.servers)
-    run(old, "cluster", "status", "--servers", queue.servers)
-    print("ok: a lease and a leadership of 0.1.0 have lasted, and its examples run", flush=True)
+    print(f"ok: a leadership of {old.release.version} has lasted", flush=True)

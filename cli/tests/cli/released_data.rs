@@ -1,14 +1,14 @@
-//! Opens the data directories, backups and blobs that the binary of 0.1.0 has written, and compares their content with what
-//! that binary reported. `tests/upgrade/record_corpus.py` has recorded both.
+//! Opens the data directories, backups, blobs and local runs that the binary of each release has written, and compares their
+//! content with what that binary reported. `tests/upgrade/record_corpus.py` has recorded both.
 //!
 //! Retention removes most rows as soon as a node starts years later. The complete comparison therefore runs the node in this
 //! process, with the wall clock of the recording. The real binary is checked with the rows that never expire.
 
 use crate::nodes::Nodes;
 use crate::support::{command, expect_exit, send, text, wait_for};
-use quorate_harness::Server;
 use quorate_core::node::backup;
 use quorate_core::types::NodeId;
+use quorate_harness::Server;
 use quorate_leader_election::Election;
 use quorate_leader_election::machine::ElectionStateMachine;
 use quorate_work_queue::machine::QueueStateMachine;
@@ -16,14 +16,16 @@ use quorate_work_queue::{Blobs, CancellationToken, Job, JobError, NodeConfig, Qu
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/corpus/0.1.0");
+const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/corpus");
+const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
 const QUEUE: &str = "work-queue";
 const ELECTION: &str = "leader-election";
 const SOURCES: [&str; 3] = ["log", "snapshot", "backup"];
 
-/// A data directory or a backup, and the requests that 0.1.0 has answered after it started from there.
+/// A data directory or a backup, and the requests that the release has answered after it started from there.
 struct Recording {
     path: PathBuf,
     time_ms: u64,
@@ -31,8 +33,17 @@ struct Recording {
 }
 
 impl Recording {
-    fn read(pattern: &str, source: &str) -> Self {
-        let path = Path::new(CORPUS).join(pattern).join(source);
+    /// Returns these sources of each release.
+    fn all(pattern: &str, sources: &[&str]) -> Vec<Self> {
+        let mut all = Vec::new();
+        for release in RELEASES {
+            all.extend(sources.iter().map(|it| Self::read(release, pattern, it)));
+        }
+        all
+    }
+
+    fn read(release: &str, pattern: &str, source: &str) -> Self {
+        let path = Path::new(CORPUS).join(release).join(pattern).join(source);
         let lines = std::fs::read_to_string(path.with_extension("jsonl")).unwrap();
         let parse = |line| serde_json::from_str::<Value>(line).unwrap();
         let mut exchanges = Vec::from_iter(lines.lines().map(parse));
@@ -136,7 +147,9 @@ fn start(pattern: &'static str, recording: &Recording) -> Nodes {
         expect_exit(0, restore);
     }
     let blobs = nodes.path("blobs");
-    copy(&Path::new(CORPUS).join(QUEUE).join("blobs"), blobs.as_ref());
+    if pattern == QUEUE {
+        copy(&recording.path.with_file_name("blobs"), blobs.as_ref());
+    }
     nodes.start_all(&[("QUORATE_BLOBS", &format!("file://{blobs}"))]);
     nodes
 }
@@ -153,9 +166,8 @@ fn references(value: &Value) -> Vec<&Value> {
 
 #[tokio::test]
 async fn a_work_queue_has_the_content_that_the_release_reported() {
-    for source in SOURCES {
+    for recording in Recording::all(QUEUE, &SOURCES) {
         let parent = tempfile::tempdir().unwrap();
-        let recording = Recording::read(QUEUE, source);
         let config = recording.prepare(QUEUE, &parent.path().join("data"));
         let queue = Queue::embedded(config).await.unwrap();
         let drain = CancellationToken::new();
@@ -167,9 +179,8 @@ async fn a_work_queue_has_the_content_that_the_release_reported() {
 
 #[tokio::test]
 async fn elections_have_the_content_that_the_release_reported() {
-    for source in SOURCES {
+    for recording in Recording::all(ELECTION, &SOURCES) {
         let parent = tempfile::tempdir().unwrap();
-        let recording = Recording::read(ELECTION, source);
         let config = recording.prepare(ELECTION, &parent.path().join("data"));
         let election = Election::embedded(config).await.unwrap();
         let drain = CancellationToken::new();
@@ -181,25 +192,27 @@ async fn elections_have_the_content_that_the_release_reported() {
 
 #[tokio::test]
 async fn the_cleanup_and_the_library_understand_the_blob_store_of_the_release() {
-    let parent = tempfile::tempdir().unwrap();
-    let recording = Recording::read(QUEUE, "snapshot");
-    let config = recording.prepare(QUEUE, &parent.path().join("data"));
-    let blobs = parent.path().join("blobs");
-    copy(&recording.path.with_file_name("blobs"), &blobs);
-    let blobs = Blobs::open(&format!("file://{}", blobs.display())).unwrap();
-    let queue = Queue::embedded(config).await.unwrap().blobs(blobs);
+    for recording in Recording::all(QUEUE, &["snapshot"]) {
+        let parent = tempfile::tempdir().unwrap();
+        let config = recording.prepare(QUEUE, &parent.path().join("data"));
+        let blobs = parent.path().join("blobs");
+        copy(&recording.path.with_file_name("blobs"), &blobs);
+        let blobs = Blobs::open(&format!("file://{}", blobs.display())).unwrap();
+        let queue = Queue::embedded(config).await.unwrap().blobs(blobs);
 
-    let usage = json!(queue.collect_blobs(false).await.unwrap());
-    let recorded = &recording.exchange("GET /v1/blob-store")["response"]["usage"];
-    assert_contains(&usage, recorded, "usage");
+        let usage = json!(queue.collect_blobs(false).await.unwrap());
+        let recorded = &recording.exchange("GET /v1/blob-store")["response"]["usage"];
+        assert_contains(&usage, recorded, "usage");
 
-    let large = &recording.exchange("GET /v1/queues/large/jobs")["response"]["items"][0];
-    let large = large["id"].as_str().unwrap().parse().unwrap();
-    let length = async |job: Job<String>, _| Ok::<_, JobError>(job.payload.len());
-    let worker = Worker::new(&queue, "large").spawn(length).unwrap();
-    assert_eq!(queue.wait::<usize>(large).await.unwrap(), 66_000);
-    worker.stop().await.unwrap();
-    queue.shutdown().await;
+        // This payload is in the blob store at level 1, and in a file of values at level 2.
+        let large = &recording.exchange("GET /v1/queues/large/jobs")["response"]["items"][0];
+        let large = large["id"].as_str().unwrap().parse().unwrap();
+        let length = async |job: Job<String>, _| Ok::<_, JobError>(job.payload.len());
+        let worker = Worker::new(&queue, "large").spawn(length).unwrap();
+        assert_eq!(queue.wait::<usize>(large).await.unwrap(), 66_000);
+        worker.stop().await.unwrap();
+        queue.shutdown().await;
+    }
 }
 
 #[test]
@@ -211,8 +224,7 @@ fn the_binary_starts_from_the_data_of_the_release() {
     ];
     let election = ["GET /v1/elections/lasting"];
     for (pattern, requests) in [(QUEUE, &queue[..]), (ELECTION, &election[..])] {
-        for source in SOURCES {
-            let recording = Recording::read(pattern, source);
+        for recording in Recording::all(pattern, &SOURCES) {
             let nodes = start(pattern, &recording);
             for request in requests {
                 let mut exchange = recording.exchange(request).clone();
@@ -229,8 +241,13 @@ fn the_binary_starts_from_the_data_of_the_release() {
 
 #[test]
 fn the_binary_serves_the_files_of_the_release_and_continues_from_its_checkpoint() {
-    let recording = Recording::read(QUEUE, "snapshot");
-    let nodes = start(QUEUE, &recording);
+    for recording in Recording::all(QUEUE, &["snapshot"]) {
+        serves_files_and_continues(&recording);
+    }
+}
+
+fn serves_files_and_continues(recording: &Recording) {
+    let nodes = start(QUEUE, recording);
     let files = Vec::from_iter(recording.exchanges.iter().flat_map(references));
     assert!(files.len() >= 6, "{files:?}");
     for file in files {
@@ -257,12 +274,43 @@ fn the_binary_serves_the_files_of_the_release_and_continues_from_its_checkpoint(
     );
 }
 
+/// The run was killed with a completed, a dead, a running and a waiting job in its second stage.
+#[test]
+fn the_binary_continues_a_local_run_of_the_release_without_repeating_completed_jobs() {
+    let source = Path::new(CORPUS).join("0.1.1/local");
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap();
+    let recorded: Value = serde_json::from_str(&read(&source.with_extension("json"))).unwrap();
+    let parent = tempfile::tempdir().unwrap();
+    let (project, calls) = (parent.path().join("project"), parent.path().join("calls"));
+    copy(&source, &project);
+    // A worker refuses a directory that others can write to, and git does not keep the mode.
+    let private = std::fs::Permissions::from_mode(0o700);
+    std::fs::set_permissions(project.join(".quorate/work"), private).unwrap();
+    let run = |args: &[&str]| {
+        let mut command = command(args);
+        command.current_dir(&project).env("CALLS", &calls);
+        expect_exit(0, command).stdout
+    };
+
+    let arguments = recorded["arguments"].as_array().unwrap().iter();
+    run(&Vec::from_iter(arguments.map(|it| it.as_str().unwrap())));
+    let mut called = Vec::from_iter(read(&calls).lines().map(str::to_owned));
+    called.sort();
+    assert_eq!(json!(called), recorded["calls"]);
+    for (name, content) in recorded["files"].as_object().unwrap() {
+        assert_eq!(read(&project.join(name)), content.as_str().unwrap());
+    }
+    let view = run(&["pipeline", "get", "words", "--local", "-o", "json"]);
+    let view: Value = serde_json::from_slice(&view).unwrap();
+    assert_contains(&view, &recorded["run"], "run");
+}
+
 /// `tests/corpus/prerelease` is the directory of a work queue of commit 9854bab, with one job.
 #[test]
 fn a_directory_from_before_the_release_is_recognized_and_not_changed() {
     let parent = tempfile::tempdir().unwrap();
     let (original, dir) = (
-        Path::new(CORPUS).with_file_name("prerelease"),
+        Path::new(CORPUS).join("prerelease"),
         parent.path().join("data"),
     );
     copy(&original, &dir);
