@@ -5,7 +5,7 @@ use super::{Config, StubFactory};
 use crate::background;
 use crate::error::{Code, Error, Kind};
 use crate::greeting::{Mismatch, is_mismatch};
-use crate::grpc_channel::checked;
+use crate::grpc_channel::{Channel, checked};
 use crate::ignore_poison;
 use crate::key::{IDEMPOTENCY_KEY, REQUEST_HASH_KEY, STREAM_KEY};
 use crate::machine::OpKey;
@@ -236,7 +236,12 @@ impl<A: StubFactory + 'static> Servers<A> {
         timeout: Duration,
         key: Option<&OpKey>,
     ) -> Result<Request<T>, Error> {
-        let mut request = Request::new(message);
+        Ok(self.empty_request(timeout, key)?.map(|()| message))
+    }
+
+    /// This is compiled once, and not for each type of message.
+    fn empty_request(&self, timeout: Duration, key: Option<&OpKey>) -> Result<Request<()>, Error> {
+        let mut request = Request::new(());
         request.set_timeout(timeout.min(TIMEOUT_MAX));
         self.authorize(&mut request);
         crate::trace::inject(request.metadata_mut().as_mut());
@@ -315,12 +320,17 @@ fn connect<A: StubFactory>(
 
 /// Returns a stub with its own connection, which is made when it is first used.
 fn new_stub<A: StubFactory>(endpoint: &Endpoint, connector: &ServerConnector) -> A::Stub {
+    A::from_channel(new_channel(endpoint, connector))
+}
+
+/// This is not generic, because each pattern would otherwise compile the HTTP/2 client again.
+fn new_channel(endpoint: &Endpoint, connector: &ServerConnector) -> Channel {
     // The channel runs its connections on the runtime on which it is created.
     let runtime = background::handle();
     let _entered = runtime.enter();
     let connector = connector.clone();
     let connect = tower::service_fn(move |server| connector.clone().connect(server));
-    A::from_channel(checked(endpoint.connect_with_connector_lazy(connect)))
+    checked(endpoint.connect_with_connector_lazy(connect))
 }
 
 /// Returns the message of a response.
