@@ -9,6 +9,7 @@ pub mod demo;
 pub mod destination;
 pub mod ffmpeg;
 pub mod film;
+#[cfg(feature = "inspect")]
 pub mod inspect;
 pub mod item;
 pub mod job;

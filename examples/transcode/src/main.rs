@@ -62,8 +62,15 @@ enum Command {
         #[arg(long)]
         accept_damage: bool,
     },
+    #[cfg(feature = "inspect")]
     #[command(flatten)]
     Inspection(transcode::inspect::Command),
+    /// Run a node of the demo
+    #[command(hide = true)]
+    Serve,
+    /// Run a worker of the demo
+    #[command(hide = true)]
+    Work(demo::worker::Options),
     /// Run a program that ends with its parent process
     #[command(name = tether::SUBCOMMAND, hide = true)]
     Tether {
@@ -94,6 +101,9 @@ fn main() -> ExitCode {
 fn execute(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Tether { parent, program } => Err(tether::become_program(parent, &program)),
+        Command::Serve => Ok(quorate_work_queue::server::PROGRAM.main()),
+        Command::Work(worker) => worker.run().map(|()| ExitCode::SUCCESS),
+        #[cfg(feature = "inspect")]
         Command::Inspection(command) => command.execute(),
         Command::Item => Ok(do_item()),
         Command::TestFilm { output, seconds } => with_tools(|tools| {

@@ -33,7 +33,7 @@ const AIMS: [(usize, f64); 2] = [(ONE, 0.55), (FFMPEG, 1.10)];
 pub struct Options {
     /// The film; a test film of two minutes if absent
     pub film: Option<PathBuf>,
-    /// The quorate binary; the one next to this binary by default
+    /// Run the nodes and workers with this quorate binary, instead of those that are built in
     #[arg(long)]
     pub quorate: Option<PathBuf>,
     /// How often each time is measured; every second round has the reverse order

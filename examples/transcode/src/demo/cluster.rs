@@ -25,7 +25,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// The programs and directories of the demo.
 #[derive(Clone, Debug)]
 pub struct Site {
-    /// The `quorate` binary.
+    /// The program of the nodes and workers: `quorate`, or `transcode` itself.
     pub quorate: PathBuf,
     /// The `transcode` binary.
     pub transcode: PathBuf,
@@ -36,10 +36,10 @@ pub struct Site {
 }
 
 impl Site {
-    /// Returns the site in `dir`. The `quorate` binary is next to this one unless it is named.
+    /// Returns the site in `dir`. Without a `quorate` binary, this program runs the nodes and workers.
     pub fn new(dir: &Path, quorate: Option<&Path>) -> anyhow::Result<Self> {
         let transcode = tether::this_binary()?;
-        let quorate = quorate.map_or_else(|| transcode.with_file_name("quorate"), Path::to_owned);
+        let quorate = quorate.unwrap_or(&transcode);
         if !quorate.is_file() {
             bail!(
                 "{} does not exist; build it with: cargo build --release -p quorate",
@@ -142,7 +142,10 @@ impl Cluster {
             let local = |port| format!("127.0.0.1:{port}");
             let mut recipe = Recipe {
                 program: site.quorate.clone(),
-                args: vec!["serve".into(), "work-queue".into()],
+                args: match site.quorate == site.transcode {
+                    true => vec!["serve".into()],
+                    false => vec!["serve".into(), "work-queue".into()],
+                },
                 env: environment([
                     (
                         "QUORATE_DATA_DIR",
@@ -185,8 +188,6 @@ impl Cluster {
                 QUEUE,
                 "--name",
                 &name,
-                "--slots",
-                "1",
                 "--work-dir",
                 &path(&self.site.dir.join("work/jobs")),
                 "--progress-total",

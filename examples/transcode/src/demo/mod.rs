@@ -14,6 +14,7 @@ pub mod http;
 pub mod ports;
 pub mod process;
 pub mod pulse;
+pub mod worker;
 
 use crate::ffmpeg::Tools;
 use crate::film::test_film;
@@ -53,7 +54,7 @@ pub struct Options {
     /// The directory for logs, data of the nodes, and the film
     #[arg(long, default_value = "target/demo")]
     pub dir: PathBuf,
-    /// The quorate binary; the one next to this binary by default
+    /// Run the nodes and workers with this quorate binary, instead of those that are built in
     #[arg(long)]
     pub quorate: Option<PathBuf>,
     /// Keep the log of the queue in this PostgreSQL database, which no other queue may have used
