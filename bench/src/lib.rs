@@ -1,8 +1,6 @@
-//! `quorate bench`: load on clusters and fan-outs that it starts itself, and the measurement tools that the process
-//! tests and the comparisons with other systems share, so that everything is measured alike.
+//! `quorate bench`: load on clusters and fan-outs that it starts itself, and comparisons with other systems.
 
 mod election;
-mod host;
 mod latency;
 mod nodes;
 mod output;
@@ -10,21 +8,19 @@ mod output;
 mod peers;
 mod pipeline;
 mod plot;
-mod process;
 mod queue;
 mod report;
 mod scatter;
 mod simulated;
 mod timer;
 
-pub use host::{free_ports, temp_dir};
 pub use latency::{Latency, Summary};
-pub use process::{Server, Usage, clean_command};
 pub use report::{Accounting, Load, NodeReport, Outage, Phase, Report};
 
 use anyhow::bail;
 use clap::{Parser, Subcommand};
 use quorate_core::signals::EndSignals;
+use quorate_harness::{Server, Usage, clean_command, free_ports, temp_dir};
 use std::io::Write as _;
 use std::process::ExitCode;
 

@@ -235,7 +235,7 @@ impl Nodes {
                 syncs: counter(&metrics, "quorate_log_syncs_total"),
                 entries: counter(&metrics, "quorate_log_entries_total"),
                 operations: counter(&metrics, "quorate_operations_total"),
-                ..node.server.report()
+                ..NodeReport::of(&node.server)
             });
         }
         reports

@@ -67,6 +67,19 @@ pub struct NodeReport {
     pub operations: Option<u64>,
 }
 
+impl NodeReport {
+    /// Returns a report with the resources that a server uses.
+    pub(crate) fn of(server: &quorate_harness::Server) -> Self {
+        let usage = server.usage();
+        Self {
+            name: server.name().to_owned(),
+            cpu_seconds: usage.cpu_seconds,
+            rss_bytes: usage.rss_bytes,
+            ..Self::default()
+        }
+    }
+}
+
 /// Whether every acknowledged job was completed exactly once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accounting {

@@ -1,89 +1,9 @@
-//! The command line of Quorate.
-//!
-//! `cmd` has one file per command. `output` and `errors` define what a command prints and how the process exits. `submit` reads
-//! the input of `quorate submit` and turns it into jobs, and `source` does the same with the items of an application.
-
-mod adapter;
-mod args;
-mod backup_source;
-mod cmd;
-mod confirm;
-mod connect;
-mod doctor;
-mod download;
-mod errors;
-mod local;
-mod output;
-mod parse;
-mod pid1;
-mod pipeline;
-mod progress;
-#[cfg(test)]
-mod reference;
-mod rest;
-mod runtime;
-mod source;
-mod submit;
-mod table;
-mod view;
-
-use clap::Parser;
-use quorate_core::output::Destination;
-use quorate_core::{supervisor, text};
-use quorate_work_queue::server::PROGRAM;
-use std::ffi::OsString;
-use std::path::Path;
-use std::process::ExitCode;
+//! The program `quorate`.
 
 /// With the allocator of glibc, a request needs a sixth more processor time than with mimalloc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> ExitCode {
-    // Workers, `election exec` and the adapters start this program again as the supervisor of a command.
-    if let Some(exit) = supervisor::run_if_supervisor() {
-        return exit;
-    }
-    quorate_work_queue::BackupBucket::enable();
-    if is_container_of_image(std::env::args_os()) {
-        return PROGRAM.main();
-    }
-    if let Some(exit) = pid1::intercept() {
-        return exit;
-    }
-    quorate_core::standalone::mark_as_quorate_program();
-    let cli = args::Cli::parse();
-    let output = output::Output::new(cli.output);
-    let code = match cli.command.run(output) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            if !failure.message.is_empty() {
-                let message = text::printable(&failure.message);
-                Destination::Stderr.line(format_args!("quorate: {message}"));
-            }
-            failure.exit.into()
-        }
-    };
-    quorate_core::output::flush();
-    code
-}
-
-/// Whether these arguments are for the program of the image `work-queue`. That image has this program under the name of the other
-/// one, so that an operator can run each command in the container of a replica.
-fn is_container_of_image(mut arguments: impl Iterator<Item = OsString>) -> bool {
-    const OWN: [&str; 8] = [
-        "serve",
-        "sidecar",
-        "healthcheck",
-        "help",
-        "-h",
-        "--help",
-        "-V",
-        "--version",
-    ];
-    let program = arguments.next().unwrap_or_default();
-    Path::new(&program).ends_with(PROGRAM.name)
-        && arguments
-            .next()
-            .is_none_or(|first| OWN.iter().any(|own| first == *own))
+fn main() -> std::process::ExitCode {
+    quorate::main()
 }

@@ -129,6 +129,6 @@ fn the_reference_matches_the_commands() {
     let committed = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         committed == fresh,
-        "docs/cli.md is stale: UPDATE_DOCS=1 cargo test -p quorate --bin quorate reference"
+        "docs/cli.md is stale: UPDATE_DOCS=1 cargo test -p quorate --lib reference"
     );
 }

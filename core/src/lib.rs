@@ -1,9 +1,5 @@
 #![doc = include_str!("../README.md")]
 
-// The tests include a simulated disk, which refers to this crate by its name.
-#[cfg(test)]
-extern crate self as quorate_core;
-
 // The layers, from the lowest. Each imports only those above it in this list, which `tests/tidy/layers.rs` checks.
 mod pure;
 

@@ -2,7 +2,6 @@
 //! separately.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod disk;
 mod log;
 mod node;
 mod peer_port;

@@ -123,7 +123,7 @@ fn check(source: &str, layers: &[&[&str]], flattened: &[&str]) {
     let mut upward = Vec::new();
     for path in files.iter().filter(|path| !path.contains("tests")) {
         let module = segments(path);
-        for name in imports(&super::pure::production(path), module.len()) {
+        for name in imports(&super::production(path), module.len()) {
             if heights.get(&name) > heights.get(&module[0]) {
                 upward.push(format!("{path} imports {name}"));
             }

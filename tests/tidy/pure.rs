@@ -38,15 +38,6 @@ fn pure_files() -> Vec<String> {
     pure
 }
 
-/// Returns the code before the unit tests of a file.
-pub(super) fn production(path: &str) -> String {
-    let text = super::read(path);
-    text.split("#[cfg(test)]\nmod tests {")
-        .next()
-        .unwrap()
-        .to_owned()
-}
-
 #[test]
 fn pure_modules_use_no_clock_no_randomness_and_no_io() {
     let pure = pure_files();
@@ -56,7 +47,7 @@ fn pure_modules_use_no_clock_no_randomness_and_no_io() {
     );
     let mut found = Vec::new();
     for path in pure {
-        for (number, line) in production(&path).lines().enumerate() {
+        for (number, line) in super::production(&path).lines().enumerate() {
             let code = line.split("//").next().unwrap();
             if let Some(call) = IMPURE.iter().find(|call| code.contains(**call)) {
                 found.push(format!("{path}:{}: {call}", number + 1));

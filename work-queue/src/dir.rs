@@ -614,19 +614,24 @@ mod tests {
             let error = Dir::open_private(&path).unwrap_err().to_string();
             assert!(error.contains("other users can write"), "{error}");
         }
-        chmod(&path, Mode::RWXU).unwrap();
-        // Only root can give files away.
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_directory_of_another_user_is_not_private() {
+        assert!(geteuid().is_root(), "only root can give files away");
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("work");
+        Dir::open_private(&path).unwrap();
         let other = (Some(Uid::from_raw(65_534)), None);
-        if geteuid().is_root() {
-            let link = root.path().join("link");
-            symlink(&path, &link).unwrap();
-            Dir::open_private(&link).unwrap();
-            fs::chownat(CWD, &link, other.0, other.1, AtFlags::SYMLINK_NOFOLLOW).unwrap();
-            let error = Dir::open_private(&link).unwrap_err().to_string();
-            assert!(error.contains("another user"), "{error}");
-            fs::chown(&path, other.0, other.1).unwrap();
-            let error = Dir::open_private(&path).unwrap_err().to_string();
-            assert!(error.contains("another user"), "{error}");
-        }
+        let link = root.path().join("link");
+        symlink(&path, &link).unwrap();
+        Dir::open_private(&link).unwrap();
+        fs::chownat(CWD, &link, other.0, other.1, AtFlags::SYMLINK_NOFOLLOW).unwrap();
+        let error = Dir::open_private(&link).unwrap_err().to_string();
+        assert!(error.contains("another user"), "{error}");
+        fs::chown(&path, other.0, other.1).unwrap();
+        let error = Dir::open_private(&path).unwrap_err().to_string();
+        assert!(error.contains("another user"), "{error}");
     }
 }

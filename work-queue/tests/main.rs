@@ -2,11 +2,10 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 #[macro_use]
-mod literal;
+extern crate quorate_queue_contract;
 
 mod agent;
 mod client;
-mod container;
 mod contract;
 mod events;
 mod forwarding;
@@ -20,3 +19,5 @@ mod streams;
 mod support;
 mod surface;
 mod worker;
+
+use quorate_queue_contract::container;

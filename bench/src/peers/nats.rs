@@ -97,7 +97,7 @@ impl Nats {
             .put_load(("nats", name), Arc::new(client), None)
             .await?;
         report.nodes = u32::try_from(NODES)?;
-        report.servers = cluster.servers.iter().map(crate::Server::report).collect();
+        report.servers = cluster.servers.iter().map(crate::NodeReport::of).collect();
         Ok(report)
     }
 }

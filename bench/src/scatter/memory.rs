@@ -1,7 +1,6 @@
 //! Measures the memory that a merge of many large responses needs if it keeps one page of hits.
 
 use super::leaves::{Behavior, Leaves};
-use crate::process;
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use quorate_scatter_gather::Scatter;
@@ -77,7 +76,7 @@ pub(super) async fn memory(shards: usize, calls: u32) -> Result<Memory> {
 }
 
 fn own_memory(line: &str) -> Result<u64> {
-    let bytes = process::memory(std::process::id(), line);
+    let bytes = quorate_harness::memory(std::process::id(), line);
     bytes.with_context(|| format!("/proc/self/status has no {line}"))
 }
 

@@ -4,7 +4,7 @@
 //! application have separate routes on the *ops listener*, the port on which the process serves its own `/metrics` and
 //! `/readyz`. A slow or broken application therefore affects neither of these two.
 
-mod convert;
+pub(crate) mod convert;
 mod fetch;
 mod logs;
 mod open_metrics;

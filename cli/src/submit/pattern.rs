@@ -275,15 +275,17 @@ fn sequence(text: &str) -> Option<Vec<String>> {
 
 /// A pattern for whole paths, in which wildcards also match slashes, as in `find -path`.
 #[derive(Clone, Debug)]
-pub(crate) struct PathFilter(Vec<Pattern>);
+pub struct PathFilter(Vec<Pattern>);
 
 impl PathFilter {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    /// Parses a pattern, with its alternatives in braces.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let pattern = |text: &String| Pattern::new(text.trim_start_matches("./"));
         Ok(Self(expand_braces(text)?.iter().map(pattern).collect()))
     }
 
-    pub(crate) fn matches(&self, path: &str) -> bool {
+    /// Whether an alternative matches this path.
+    pub fn matches(&self, path: &str) -> bool {
         self.0.iter().any(|pattern| pattern.matches(path))
     }
 }

@@ -13,26 +13,26 @@ const LINE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The input for one job.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Item {
+pub struct Item {
     /// Number of the item, from 0.
-    pub(crate) index: u32,
+    pub index: u32,
     /// The argument, the line or the path.
-    pub(crate) text: String,
+    pub text: String,
     /// Whether the text is JSON.
-    pub(crate) is_json: bool,
+    pub is_json: bool,
     /// The file, if the item is one.
-    pub(crate) file: Option<File>,
+    pub file: Option<File>,
 }
 
 /// A file for a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct File {
+pub struct File {
     /// The absolute path by which the file was selected, with its links.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
     /// Size in bytes.
-    pub(crate) size: u64,
+    pub size: u64,
     /// The file in the blob store, after the upload.
-    pub(crate) blob: Option<Blob>,
+    pub blob: Option<Blob>,
 }
 
 impl Item {

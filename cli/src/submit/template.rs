@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 /// A parsed template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Template {
+pub enum Template {
     /// JSON with placeholders in its strings.
     Json(Vec<Piece>),
     /// Plain text with placeholders.
@@ -25,7 +25,7 @@ pub(crate) enum Template {
 
 /// A part of a JSON template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub enum Piece {
     /// JSON text between two string values, which is copied verbatim.
     Json(String),
     /// A string, without its quotes and escapes.
@@ -34,7 +34,7 @@ pub(crate) enum Piece {
 
 /// A text, split at its placeholders.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Text(Vec<Part>);
+pub struct Text(Vec<Part>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
@@ -71,7 +71,7 @@ const KNOWN: &str =
 
 impl Template {
     /// Parses a template. An unknown placeholder is an error, because it would otherwise be part of every payload.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         match serde_json::from_str::<IgnoredAny>(text) {
             Ok(_) => pieces(text).map(Self::Json),
             Err(error) if looks_like_json(text) => {
@@ -82,7 +82,7 @@ impl Template {
     }
 
     /// Returns the payload of an item, and whether it is JSON.
-    pub(crate) fn fill(&self, item: &Item) -> Result<(Bytes, bool), String> {
+    pub fn fill(&self, item: &Item) -> Result<(Bytes, bool), String> {
         match self {
             Self::Json(pieces) => {
                 let mut filled = String::new();

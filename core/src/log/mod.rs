@@ -32,9 +32,9 @@ mod real;
 mod record;
 mod recovery;
 mod segment;
-#[cfg(test)]
-#[path = "../../tests/disk/mod.rs"]
-mod sim;
+#[cfg(any(test, feature = "simulation"))]
+#[doc(hidden)]
+pub mod sim;
 mod snapshot;
 mod sync_watermark;
 #[doc(hidden)]

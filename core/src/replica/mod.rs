@@ -37,6 +37,9 @@ mod pods;
 )]
 mod replica;
 mod request;
+#[cfg(any(test, feature = "simulation"))]
+#[doc(hidden)]
+pub mod sim;
 mod snapshots;
 mod status;
 mod step;

@@ -57,8 +57,6 @@ pub mod telemetry;
 use auth::token;
 pub use auth::{guard, roles};
 pub use decode::extract;
-#[doc(hidden)]
-pub use decode::json_decoder::error_path;
 use decode::{json_decoder, protobuf_limit};
 pub use listener::{backpressure, listen, problem, serve};
 use listener::{body, ingress, socket};

@@ -248,7 +248,7 @@ fn a_directory_of_another_program_node_or_cluster_is_rejected() {
     assert!(matches!(refused, Err(LogError::Invalid { .. })));
     assert_eq!(open(&disk).1.boot.members, members());
 
-    let other = crate::disk::SimDisk::new();
+    let other = quorate_core::log::sim::SimDisk::new();
     other.create("holiday.jpg").unwrap();
     for refused in [
         Identity::load(&other, NODE).unwrap_err(),

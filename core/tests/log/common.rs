@@ -1,7 +1,7 @@
 //! Shared helpers for the tests: a formatted disk and short functions that create writes.
 
-use crate::disk::SimDisk;
 use bytes::Bytes;
+use quorate_core::log::sim::SimDisk;
 use quorate_core::log::{Disk, Identity, Log, LogError, Recovered, SnapshotWriter};
 use quorate_core::replica::{HardState, LogEntry, LogWrite, Member, Members, SnapshotMeta};
 use quorate_core::types::{ClusterId, DiskId, LogIndex, NodeId, Term};

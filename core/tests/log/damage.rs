@@ -10,8 +10,8 @@
 //!   ([`LogTail::Corrupt`]). A file that the file system has truncated can be accepted as a shorter one. All other
 //!   damage is detected.
 
-use crate::disk::{Faults, SimDisk};
 use crate::log::common::*;
+use quorate_core::log::sim::{Faults, SimDisk};
 use quorate_core::log::{
     Disk, DiskFile, Identity, Log, LogError, LogTail, Recovered, SEGMENT_BYTES,
 };

@@ -1,7 +1,7 @@
 //! Tests each fault separately: the error that the caller receives, and the state afterwards.
 
-use crate::disk::{Faults, SimDisk};
 use crate::log::common::*;
+use quorate_core::log::sim::{Faults, SimDisk};
 use quorate_core::log::{
     Disk, DiskFile, Identity, Log, LogError, LogTail, SnapshotReader, SnapshotWriter,
 };

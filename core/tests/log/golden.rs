@@ -2,8 +2,8 @@
 //! first release, a changed format replaces the fixture (`UPDATE_FIXTURES=1`). Later changes add a new fixture, and the
 //! old ones must remain readable.
 
-use crate::disk::SimDisk;
 use crate::log::common::*;
+use quorate_core::log::sim::SimDisk;
 use quorate_core::log::{Disk, DiskFile, Identity, Log, LogTail, SnapshotReader};
 use quorate_core::replica::{LogWrite, Member, Members, Role};
 use quorate_core::types::{DiskId, LogIndex, NodeId};

@@ -2,10 +2,10 @@
 //! The recovered state is always the last synced one, or the one that was being synced when the fault occurred. No
 //! fault is reported as corruption unless synced bytes are damaged.
 
-use crate::disk::{Faults, SimDisk};
 use crate::log::common::*;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
+use quorate_core::log::sim::{Faults, SimDisk};
 use quorate_core::log::{Log, LogError, LogTail, Recovered, SnapshotWriter};
 use quorate_core::replica::{HardState, LogEntry, LogWrite, SnapshotMeta};
 use quorate_core::types::LogIndex;

@@ -9,8 +9,9 @@
 
 pub mod door;
 pub mod events;
-pub mod http;
 pub mod link;
+
+pub use quorate_harness::http;
 
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{

@@ -117,7 +117,7 @@ struct Up<'a> {
 impl<'a> Up<'a> {
     /// Returns when the services that others depend on are healthy.
     fn start(example: &'a Example) -> anyhow::Result<Self> {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/compose");
         let up = Self { example, dir };
         up.down()?;
         up.compose(&["up", "--detach"])

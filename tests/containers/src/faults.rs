@@ -3,8 +3,8 @@
 use super::Images;
 use super::cluster::{Cluster, Options};
 use super::docker::docker;
-use crate::load::Load;
 use anyhow::ensure;
+use quorate_processes::load::Load;
 use std::time::Duration;
 
 /// How long a node is unavailable. This is longer than a client waits for a server that does not respond.

@@ -1,6 +1,7 @@
 //! Tests the images from `make images` in real containers on the Docker engine of this host.
 //!
 //! Each scenario is one row of [`SCENARIOS`]. It removes everything that it created, even if it fails.
+#![allow(clippy::print_stderr, reason = "tests")]
 
 mod attacks;
 mod cluster;

@@ -3,14 +3,14 @@
 use super::Images;
 use super::cluster::{Cluster, Options};
 use super::docker::{docker, inspect, log_tail};
-use crate::backlog::Backlog;
-use crate::load::Load;
 use anyhow::{Context as _, bail, ensure};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use quorate_core::error::{Code, Kind};
 use quorate_core::tls::upstream::Connector;
 use quorate_core::types::Name;
+use quorate_processes::backlog::Backlog;
+use quorate_processes::load::Load;
 use quorate_work_queue::machine::{Command, NewJob};
 use quorate_work_queue::service::RequestContext;
 use std::path::PathBuf;

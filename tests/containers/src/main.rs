@@ -3,7 +3,7 @@
 
 use anyhow::bail;
 use clap::Parser;
-use quorate_tests::e2e::{Images, SCENARIOS, engine};
+use quorate_containers::{Images, SCENARIOS, engine};
 use std::process::ExitCode;
 
 /// Start real containers, cause faults, and check every job
@@ -46,14 +46,7 @@ async fn main() -> anyhow::Result<ExitCode> {
     }
     match engine() {
         Ok(version) => println!("Docker engine {version}, images tagged {}", arguments.tag),
-        Err(why) => {
-            println!("no Docker engine is running ({why}): the container tests are skipped");
-            println!(
-                "test result: ok. 0 passed; 0 failed; {} ignored; 0 measured; 0 filtered out",
-                chosen.len()
-            );
-            return Ok(ExitCode::SUCCESS);
-        }
+        Err(why) => bail!("no Docker engine is running: {why}"),
     }
     let images = Images { tag: arguments.tag };
     let mut failed = 0;

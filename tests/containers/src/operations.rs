@@ -5,7 +5,6 @@
 
 use super::Images;
 use super::docker::{self, Network, Run, docker, mounted};
-use crate::load::Load;
 use anyhow::{Context as _, bail, ensure};
 use quorate_core::client::{BearerToken, Cluster, Config};
 use quorate_core::runtime::healthcheck;
@@ -13,6 +12,7 @@ use quorate_core::service::ClusterService as _;
 use quorate_core::tls::CertFiles;
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_core::types::{Name, NodeId};
+use quorate_processes::load::Load;
 use quorate_work_queue::Queue;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -3,10 +3,10 @@
 use super::Images;
 use super::cluster::{Cluster, Options};
 use super::docker::{docker, logs};
-use crate::load::Load;
 use anyhow::{Context as _, ensure};
 use quorate_core::tls::certs::{CertificateAuthority, Issued};
 use quorate_core::types::{Name, NodeId};
+use quorate_processes::load::Load;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

@@ -3,8 +3,8 @@
 use super::Images;
 use super::cluster::{Cluster, Options};
 use super::docker::{docker, inspect, log_tail};
-use crate::load::Load;
 use anyhow::ensure;
+use quorate_processes::load::Load;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);

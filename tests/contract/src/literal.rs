@@ -1,6 +1,7 @@
-//! A macro that the tests in `tests/stores` use too.
+//! Literals of the queue's structs.
 
 /// Creates a value of a struct that is `non_exhaustive`, with the syntax of a literal.
+#[macro_export]
 macro_rules! literal {
     ($type:ty { $($(#[$cfg:meta])* $field:ident $(: $value:expr)?),* $(,)? }) => {{
         fn json<T, F: serde::Serialize>(_: fn(T) -> F, value: F) -> serde_json::Value {

@@ -1,9 +1,10 @@
-//! The scenarios of the queue's contract. The parent module defines the macro `scenarios!`. `mod.rs` runs them without a log, and
+//! The scenarios of the queue's contract. `work-queue/tests/contract.rs` runs them without a log, and
 //! `tests/stores` with Raft and with PostgreSQL.
 
 use crate::container::Container;
 use crate::container::backend::Backend;
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 use quorate_core::error::{Code, Error};
 use quorate_core::types::{LogTime, Name};
 use quorate_work_queue::machine::*;
@@ -11,11 +12,25 @@ use quorate_work_queue::service::{QueueService, RequestContext};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub type Scenario = for<'a> fn(&'a Wire) -> LocalBoxFuture<'a, ()>;
+
+/// Defines the scenarios, and lists them.
+macro_rules! scenarios {
+    ($($(#[$doc:meta])* $name:ident($wire:ident) $body:block)*) => {
+        $($(#[$doc])* pub fn $name($wire: &Wire) -> LocalBoxFuture<'_, ()> { Box::pin(async move $body) })*
+
+        pub const SCENARIOS: &[(&str, Scenario)] = &[$((stringify!($name), $name)),*];
+
+        /// Calls a macro with the name of each scenario.
+        #[macro_export]
+        macro_rules! for_each_scenario {
+            ($callback:ident) => { $($callback!($name);)* };
+        }
+    };
+}
+
 /// The service over one of the protocols, the queue behind it unless that has a real clock, and short helpers for the scenarios.
-pub(super) struct Wire(
-    pub(super) Arc<dyn QueueService>,
-    pub(super) Option<Arc<Backend>>,
-);
+pub struct Wire(pub Arc<dyn QueueService>, pub Option<Arc<Backend>>);
 
 fn queue() -> Name {
     Name::new("q").unwrap()
@@ -262,7 +277,7 @@ async fn seen(wire: &Wire) -> Vec<Answer> {
 }
 
 /// Checks that both protocols return the same jobs, queues and batches.
-pub(super) async fn assert_protocols_agree(container: &Container) {
+pub async fn assert_protocols_agree(container: &Container) {
     let rest = Wire(Arc::new(container.rest()), None);
     let grpc = Wire(Arc::new(container.client()), None);
     // A short lease or a delay that the scenario has left can end between two reads.
@@ -655,7 +670,6 @@ scenarios! {
             retention_ms: literal!(Retention { completed: 12_000, dead: 13_000, cancelled: 14_000 }),
             order: Order::Deadline,
             ageing_ms: 15,
-            #[cfg(feature = "next-level")]
             added: Default::default(),
         });
         let configure = Command::Configure { queue: queue(), settings: settings.clone().into()};

@@ -1,11 +1,7 @@
-//! The parsers of the adapters. The command line is not a library, so its module is included here.
-
-#[allow(dead_code, reason = "only the command line reads the sources")]
-#[path = "../../../cli/src/adapter/convert/mod.rs"]
-mod convert;
+//! The parsers of the adapters.
 
 use super::targets::outcome;
-use convert::config::Config;
+use quorate::parsers::{self, config::Config};
 use regex_lite::Regex;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +33,7 @@ pub(super) fn pages(input: &[u8]) -> String {
     let (file, page) = input.split_once('\0').unwrap_or((&input, ""));
     let converted = Config::parse(file).and_then(|config| {
         for (_, metrics) in config.status.values() {
-            check_samples(&convert::page::convert(
+            check_samples(&parsers::page::convert(
                 metrics,
                 page,
                 &mut Default::default(),
@@ -51,7 +47,7 @@ pub(super) fn pages(input: &[u8]) -> String {
 }
 
 pub(super) fn statsd(input: &[u8]) -> String {
-    let mut registry = convert::statsd::Registry::new(BTreeSet::new(), Duration::MAX);
+    let mut registry = parsers::statsd::Registry::new(BTreeSet::new(), Duration::MAX);
     registry.receive(input, Instant::now());
     let mut text = String::new();
     registry.write(&mut text, Instant::now());
@@ -61,7 +57,7 @@ pub(super) fn statsd(input: &[u8]) -> String {
 
 /// Each line must be one JSON object that is marked as the application's.
 pub(super) fn logs(mut input: &[u8]) -> String {
-    let mut converter = convert::lines::Converter::new("stdout", Vec::new());
+    let mut converter = parsers::lines::Converter::new("stdout", Vec::new());
     let (mut keys, now) = (BTreeSet::new(), SystemTime::now());
     while let Some(line) = converter
         .next(&mut input, now)

@@ -14,7 +14,7 @@ pub static TARGET: LazyLock<&Target> = LazyLock::new(|| {
         TARGETS.iter().for_each(|it| println!("{}", it.name));
         process::exit(if name.is_empty() { 0 } else { 2 });
     };
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/fuzz");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus/fuzz");
     let inputs = target.inputs(&corpus).expect("the corpus is readable");
     if let Some(dir) = env::var_os("FUZZ_SEEDS").map(PathBuf::from) {
         for (number, input) in inputs.iter().enumerate() {

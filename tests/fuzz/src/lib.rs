@@ -9,13 +9,8 @@ mod buckets;
 pub mod coverage;
 mod dashboard;
 mod film;
-#[path = "../../../core/src/replica/tests/follower.rs"]
-mod follower;
 mod http;
 mod peers;
-#[allow(dead_code, reason = "only the dashboard changes pages")]
-#[path = "../../../core/src/runtime/dashboard/prefix.rs"]
-mod prefix;
 mod scatter;
 mod settings;
 mod stored;
@@ -26,7 +21,7 @@ mod values;
 
 pub use targets::TARGETS;
 
-use crate::sim::Rng;
+use quorate_harness::Rng;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

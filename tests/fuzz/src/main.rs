@@ -3,7 +3,7 @@
 
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
-use quorate_tests::fuzz::TARGETS;
+use quorate_fuzz::TARGETS;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

@@ -2,7 +2,6 @@
 //!
 //! An input consists of messages with a separator, because a mutation would rarely keep the lengths of frames correct.
 
-use super::follower::follower;
 use super::http::RUNTIME;
 use super::targets::{outcome, select};
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use quorate_core::codec;
 use quorate_core::error::Error;
 use quorate_core::machine::{Op, Origin, StateMachine};
 use quorate_core::node::{Config, Control, Node, NodeState, StartError};
+use quorate_core::replica::sim::follower;
 use quorate_core::replica::{
     Input, Member, Members, Output, PeerReport, Request, Response, snapshot_meta,
 };

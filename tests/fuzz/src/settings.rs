@@ -1,9 +1,5 @@
 //! The texts that users write: settings, roles, URLs, patterns, definitions of pipelines, and files in several encodings.
 
-#[allow(dead_code, reason = "only the command line walks directories")]
-#[path = "../../../cli/src/submit/pattern.rs"]
-mod pattern;
-
 use super::targets::outcome;
 use quorate_core::encoding::{self, Lines};
 use quorate_core::runtime::roles::Roles;
@@ -84,7 +80,7 @@ pub(super) fn patterns(input: &[u8]) -> String {
     let (pattern, path) = text.split_once('\n').unwrap_or((&text, ""));
     // Each alternative may be compared with each byte of the path.
     let path = String::from_iter(path.chars().take(16));
-    let filter = pattern::PathFilter::parse(pattern);
+    let filter = quorate::parsers::PathFilter::parse(pattern);
     format!("{:?}", filter.map(|it| it.matches(&path)))
 }
 

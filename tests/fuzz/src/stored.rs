@@ -1,10 +1,10 @@
 //! The stored data of a work queue: its files with payloads, its snapshots of both machine levels, and its backups.
 
 use super::targets::{numbered, outcome, select};
-use crate::sim::corpus::{self, Files};
-use crate::sim::store::restore;
 use quorate_core::node::backup::Backup;
 use quorate_core::replica::SnapshotMeta;
+use quorate_sim::corpus::{self, Files};
+use quorate_sim::store::restore;
 use quorate_work_queue::machine::QueueStateMachine;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(super) static QUEUE_SNAPSHOTS: LazyLock<[(SnapshotMeta, Vec<Vec<u8>>); 2]> =
     });
 
 fn released(name: &str) -> PathBuf {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus");
     corpus.join("0.1.0/work-queue").join(name)
 }
 

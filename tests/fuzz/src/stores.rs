@@ -1,12 +1,7 @@
 //! The responses of Kubernetes and PostgreSQL: Leases, EndpointSlices, rows of the inbox, entries of the log, and manifests of snapshots.
 
-#[path = "../../../core/stores/kubernetes/src/lease.rs"]
-mod lease;
-
 use super::stored::{QUEUE_FILES, QUEUE_SNAPSHOTS};
 use super::targets::{outcome, select};
-use crate::sim::corpus;
-use crate::sim::store::SIZES;
 use bytes::Bytes;
 use quorate_core::kubernetes::{Endpoint, SliceList};
 use quorate_core::log::MemDisk;
@@ -18,6 +13,9 @@ use quorate_core::replica::store::{
 use quorate_core::replica::{Config, Engine, Medium, Output};
 use quorate_core::store::{Claim, Record};
 use quorate_core::types::{ClockReading, ClusterId, GroupId, LogIndex, LogTime, NodeId, Term};
+use quorate_sim::corpus;
+use quorate_sim::store::SIZES;
+use quorate_store_kubernetes::lease;
 use quorate_work_queue::machine::QueueStateMachine;
 use serde_json::Value;
 use std::sync::LazyLock;

@@ -1,32 +1,6 @@
-//! The templates of `quorate submit`. The command line is not a library, so its module is included here.
+//! The templates of `quorate submit`.
 
-#[path = "../../../cli/src/submit/template.rs"]
-mod template;
-
-/// The parts of the items of the command line that a template uses.
-#[allow(dead_code, reason = "the tests of the included module set all fields")]
-mod source {
-    #[derive(Clone)]
-    pub(crate) struct Item {
-        pub(crate) index: u32,
-        pub(crate) text: String,
-        pub(crate) is_json: bool,
-        pub(crate) file: Option<File>,
-    }
-
-    #[derive(Clone)]
-    pub(crate) struct File {
-        pub(crate) path: std::path::PathBuf,
-        pub(crate) size: u64,
-        pub(crate) blob: Option<()>,
-    }
-
-    impl Item {
-        pub(crate) fn origin(&self) -> String {
-            "the item".to_owned()
-        }
-    }
-}
+use quorate::parsers::{File, Item, Template};
 
 /// Returns templates, each with an item on a second line.
 pub(super) fn seeds() -> Vec<Vec<u8>> {
@@ -42,17 +16,17 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
 pub(super) fn fill(input: &[u8]) -> String {
     let input = String::from_utf8_lossy(input);
     let (template, text) = input.split_once('\n').unwrap_or((&input, ""));
-    let item = source::Item {
+    let item = Item {
         index: 3,
         text: text.to_owned(),
         is_json: true,
-        file: Some(source::File {
+        file: Some(File {
             path: text.into(),
             size: 9,
             blob: None,
         }),
     };
-    let filled = template::Template::parse(template).and_then(|template| template.fill(&item));
+    let filled = Template::parse(template).and_then(|template| template.fill(&item));
     if let Ok((payload, true)) = &filled {
         serde_json::from_slice::<serde::de::IgnoredAny>(payload).expect("the payload is JSON");
     }

@@ -1,12 +1,10 @@
 //! The table of targets. A new parser of outside bytes needs a row here.
 
 use super::http::{RUNTIME, seeds, send};
-use super::prefix::Prefix;
 use super::{
     Target, adapters, buckets, dashboard, film, peers, scatter, settings, stored, stores, submit,
     values,
 };
-use crate::sim::corpus::{self, Files};
 use axum::Router;
 use bytes::Bytes;
 use http::HeaderValue;
@@ -15,6 +13,7 @@ use quorate_core::error::Error;
 use quorate_core::machine::StateMachine;
 use quorate_core::node::{Config as NodeConfig, Node};
 use quorate_core::replica::SnapshotMeta;
+use quorate_core::runtime::dashboard::prefix::Prefix;
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_core::tls::upstream::Connector;
 use quorate_core::tls::{CertFiles, PeerName};
@@ -24,6 +23,7 @@ use quorate_leader_election::machine::{
 };
 use quorate_leader_election::node::ElectionNode;
 use quorate_proto::scatter::LeafPart;
+use quorate_sim::corpus::{self, Files};
 use quorate_work_queue::agent::{ProgressParser, restore_checkpoint};
 use quorate_work_queue::machine::{
     self as queue, Command as QueueCommand, LeaseRequest, NewJob, QueueStateMachine, Settings,
@@ -262,7 +262,7 @@ pub const TARGETS: &[Target] = &[
             let (meta, mut slices) = SNAPSHOT.clone();
             let (at, data) = select(input, slices.len());
             slices[at] = data.to_vec();
-            outcome(crate::sim::store::restore::<ElectionStateMachine>(
+            outcome(quorate_sim::store::restore::<ElectionStateMachine>(
                 &meta, &slices,
             ))
         },
@@ -441,7 +441,7 @@ static AUTHORITY: LazyLock<CertificateAuthority> = LazyLock::new(|| {
 
 /// The stored data of a node.
 static STORED: LazyLock<Files> = LazyLock::new(|| {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/leader-election");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../corpus/leader-election");
     corpus::read(&dir).expect("the corpus is complete")
 });
 

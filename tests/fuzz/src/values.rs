@@ -1,7 +1,6 @@
 //! The slices of a snapshot that contain values and their addresses, which come from a peer or a backup.
 
 use super::targets::{numbered, outcome, select};
-use crate::sim::store::SIZES;
 use quorate_core::codec;
 use quorate_core::log::MemDisk;
 use quorate_core::log::values::ValueFiles;
@@ -9,6 +8,7 @@ use quorate_core::replica::SnapshotMeta;
 use quorate_core::types::LogIndex;
 use quorate_core::value::Block;
 use quorate_core::value::slice::{LIVE, VALUES};
+use quorate_sim::store::SIZES;
 
 fn slices() -> [Vec<u8>; 2] {
     let mut block = Block::default();

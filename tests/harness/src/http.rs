@@ -1,4 +1,5 @@
 //! A small HTTP client that uses one connection for each request and returns complete responses.
+#![allow(missing_docs, clippy::unwrap_used, reason = "only tests use it")]
 
 use ::http::{HeaderMap, Method, Request};
 use bytes::Bytes;

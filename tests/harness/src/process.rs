@@ -1,7 +1,6 @@
 //! A server as a child process that can be killed and restarted. Its processor time and memory are read from `/proc`
 //! (proc(5)).
 
-use crate::NodeReport;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::{self, Write as _};
@@ -90,17 +89,6 @@ impl Server {
         &self.name
     }
 
-    /// Returns a report with the resources that the server uses.
-    pub fn report(&self) -> NodeReport {
-        let usage = self.usage();
-        NodeReport {
-            name: self.name.clone(),
-            cpu_seconds: usage.cpu_seconds,
-            rss_bytes: usage.rss_bytes,
-            ..NodeReport::default()
-        }
-    }
-
     /// Kills the process with SIGKILL.
     ///
     /// # Errors
@@ -117,7 +105,7 @@ impl Server {
     }
 
     /// Sends SIGTERM, and does not wait for the exit.
-    pub(crate) fn terminate(&mut self) -> io::Result<()> {
+    pub fn terminate(&mut self) -> io::Result<()> {
         // The ID of a process that was already reaped may belong to another one.
         self.check()?;
         if let Some(child) = &self.child {
@@ -146,7 +134,7 @@ impl Server {
     }
 
     /// Returns the log.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
@@ -159,7 +147,7 @@ impl Server {
 
     /// Returns the resources that the server uses, with the processor time of all its runs. They are zero if `/proc`
     /// does not contain them.
-    pub(crate) fn usage(&self) -> Usage {
+    pub fn usage(&self) -> Usage {
         let running = self.child.as_ref().map(|child| usage_of(child.id()));
         let mut usage = running.unwrap_or_default();
         usage.cpu_seconds += self.spent.as_secs_f64();
@@ -167,7 +155,7 @@ impl Server {
     }
 
     /// Returns the highest resident memory of all runs of the server, in bytes.
-    pub(crate) fn peak_rss_bytes(&self) -> u64 {
+    pub fn peak_rss_bytes(&self) -> u64 {
         let running = self.child.as_ref();
         let running = running.and_then(|child| memory(child.id(), "VmHWM:"));
         running.unwrap_or(0).max(self.earlier_peak_bytes)
@@ -198,7 +186,7 @@ fn usage_of(pid: u32) -> Usage {
 }
 
 /// Returns the bytes of a line of `/proc/PID/status`.
-pub(crate) fn memory(pid: u32, line: &str) -> Option<u64> {
+pub fn memory(pid: u32, line: &str) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let value = status.lines().find_map(|text| text.strip_prefix(line))?;
     let kib: u64 = value.trim().strip_suffix(" kB")?.parse().ok()?;

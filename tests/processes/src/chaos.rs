@@ -3,8 +3,8 @@
 
 use super::cluster::Cluster;
 use crate::load::{Load, Outcome};
-use crate::sim::Rng;
 use anyhow::Context as _;
+use quorate_harness::Rng;
 use quorate_work_queue::Queue;
 use std::time::Duration;
 

@@ -3,11 +3,11 @@
 
 use super::cluster::{Cluster, get, signal};
 use super::link::Link;
-use crate::sim::Rng;
 use anyhow::{Context as _, bail};
 use quorate_core::clock;
 use quorate_core::lock;
 use quorate_core::types::MonoInstant;
+use quorate_harness::Rng;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::fmt;

@@ -4,9 +4,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 
 use clap::Parser;
-use quorate_tests::processes::{
-    Chaos, Cluster, DeepBacklog, ElectionChaos, PipelineChaos, PostgresChaos,
-};
+use quorate_processes::{Chaos, Cluster, DeepBacklog, ElectionChaos, PipelineChaos, PostgresChaos};
 use std::process::ExitCode;
 use std::time::Duration;
 

@@ -8,8 +8,8 @@ use super::node::replica_config;
 use super::store::{self, Store};
 use super::workload::Workload;
 use super::{election, queue, world};
-use crate::disk::SimDisk;
 use anyhow::{Context as _, bail, ensure};
+use quorate_core::log::sim::SimDisk;
 use quorate_core::log::{self, Disk, DiskFile as _, Identity, Log};
 use quorate_core::machine::StateMachine;
 use quorate_core::replica::{Medium, Output, Replica, SnapshotMeta};
@@ -153,7 +153,7 @@ pub fn read(dir: &Path) -> anyhow::Result<Files> {
 ///
 /// # Errors
 /// There is no valid snapshot.
-pub(crate) fn snapshot(files: &Files) -> anyhow::Result<(SnapshotMeta, Vec<Vec<u8>>)> {
+pub fn snapshot(files: &Files) -> anyhow::Result<(SnapshotMeta, Vec<Vec<u8>>)> {
     let (disk, recovered) = recover(files)?;
     let meta = recovered.snapshot.context("there is no snapshot")?;
     let slices = store::slices(&disk, &meta)?;
@@ -164,7 +164,7 @@ pub(crate) fn snapshot(files: &Files) -> anyhow::Result<(SnapshotMeta, Vec<Vec<u
 ///
 /// # Errors
 /// The data is invalid.
-pub(crate) fn recover(files: &Files) -> anyhow::Result<(SimDisk, log::Recovered)> {
+pub fn recover(files: &Files) -> anyhow::Result<(SimDisk, log::Recovered)> {
     let disk = disk(files)?;
     let identity = Identity::load(&disk, NODE)?.context("there is no identity")?;
     let (_, recovered) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
@@ -175,7 +175,7 @@ pub(crate) fn recover(files: &Files) -> anyhow::Result<(SimDisk, log::Recovered)
 ///
 /// # Errors
 /// The data is invalid.
-pub(crate) fn scrub<M: StateMachine>(files: &Files) -> anyhow::Result<()> {
+pub fn scrub<M: StateMachine>(files: &Files) -> anyhow::Result<()> {
     Ok(Store::open::<M>(&disk(files)?, NODE)?.0.scrub()?)
 }
 
@@ -183,13 +183,14 @@ pub(crate) fn scrub<M: StateMachine>(files: &Files) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// No run has both.
-pub(crate) fn simulated_queue() -> anyhow::Result<Files> {
+pub fn simulated_queue() -> anyhow::Result<Files> {
     let disk = disk_with::<queue::Queue>(&["snapshot", "values"])?;
     let read = |name: String| Ok((name.clone(), disk.read(&name)?));
     disk.list()?.into_iter().map(read).collect()
 }
 
-pub(crate) fn disk(files: &Files) -> anyhow::Result<SimDisk> {
+/// Returns a simulated disk with these files.
+pub fn disk(files: &Files) -> anyhow::Result<SimDisk> {
     let disk = SimDisk::new();
     for (name, data) in files {
         let mut file = disk.create(name)?;

@@ -1,7 +1,7 @@
 //! The faults of a simulated run. Each seed draws its own mixture and omits some faults completely (swarm testing,
 //! Groce et al. 2012), because a fault that always occurs hides others.
 
-use super::rng::Rng;
+use quorate_harness::Rng;
 
 /// A targeted fault at a critical moment of the lease rule. Random faults rarely combine two or three such moments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

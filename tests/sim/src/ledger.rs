@@ -4,9 +4,9 @@
 //! lease valid, in true time. It reports which promise of docs/promises.md was broken.
 
 use super::contents::Contents;
-use super::rng::Rng;
 use super::workload::Record;
 use quorate_core::types::{LogTime, Name};
+use quorate_harness::Rng;
 use quorate_work_queue::machine::{BatchId, JobId, LeaseId, RunId, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

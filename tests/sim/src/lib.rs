@@ -7,32 +7,38 @@
 //!
 //! A run has two phases, as in TigerBeetle's simulator. The second phase injects no faults, and every acknowledged
 //! operation must complete by its end (P11).
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "tests")]
 
 mod actors;
 mod audit;
 mod contents;
 pub mod corpus;
 mod database;
+#[cfg(feature = "planted-bugs")]
+mod detection;
 pub mod election;
 mod faults;
 pub mod holders;
 mod ledger;
 mod network;
 mod node;
+mod pattern;
 mod queue;
 mod quorums;
 mod report;
-mod rng;
 mod rows;
-pub(crate) mod store;
+pub mod store;
 pub mod store_election;
+mod sweep;
 mod workload;
 mod world;
 
 pub use faults::{Faults, TargetedFault};
 pub use ledger::Violation;
+pub use pattern::Pattern;
+use quorate_harness::Rng;
 pub use report::Report;
-pub use rng::Rng;
+pub use sweep::Sweep;
 pub use world::Options;
 
 /// A function that simulates one seed.

@@ -2,8 +2,8 @@
 
 use super::faults::Faults;
 use super::ledger::SimTime;
-use super::rng::Rng;
 use quorate_core::types::NodeId;
+use quorate_harness::Rng;
 use std::collections::BTreeSet;
 
 /// The links between the nodes, and their faults.

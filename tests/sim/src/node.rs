@@ -3,7 +3,7 @@
 use super::database::Database;
 use super::ledger::SimTime;
 use super::store::Store;
-use crate::disk::SimDisk;
+use quorate_core::log::sim::SimDisk;
 use quorate_core::machine::StateMachine;
 use quorate_core::next_level;
 use quorate_core::replica::store::{Process, Start, StoreReplica};
@@ -196,7 +196,7 @@ impl<M: StateMachine> SimNode<M> {
     /// Lets the disk stop after this number of changes, or never. This does nothing if it has stopped.
     pub(crate) fn stop_disk_after(&self, changes: Option<u64>) {
         if !self.disk.is_off() {
-            self.disk.set_faults(crate::disk::Faults {
+            self.disk.set_faults(quorate_core::log::sim::Faults {
                 power_off_after: changes,
                 ..Default::default()
             });

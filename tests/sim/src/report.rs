@@ -44,13 +44,9 @@ impl fmt::Display for Report {
         for violation in &self.violations {
             writeln!(f, "  {} broken: {}", violation.promise, violation.what)?;
         }
-        let flags = match super::holders::IS_REPRODUCIBLE {
-            true => "RUSTFLAGS='--cfg tokio_unstable' ",
-            false => "",
-        };
         write!(
             f,
-            "  replay: {flags}cargo run -p quorate-tests --bin simulate -- {}--seed {}",
+            "  replay: cargo run -p quorate-sim -- {}--seed {}",
             self.replay, self.seed
         )
     }

@@ -2,9 +2,9 @@
 
 use super::database::Database;
 use super::node::{DiskWork, RunningNode};
-use crate::disk::SimDisk;
 use quorate_core::Error;
 use quorate_core::codec::CodecError;
+use quorate_core::log::sim::SimDisk;
 use quorate_core::log::values::{Reader, Sizes, SnapshotFiles, ValueFiles};
 use quorate_core::log::{Identity, Log, LogError, SnapshotReader};
 use quorate_core::machine::StateMachine;
@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 const SEGMENT_BYTES: u64 = 16 * 1024;
 
 /// Small enough that values span blocks, and that a run creates many files.
-pub(crate) const SIZES: Sizes = Sizes {
+pub const SIZES: Sizes = Sizes {
     block_bytes: 512,
     file_bytes: 4 << 10,
     cache_bytes: 1 << 10,
@@ -140,7 +140,7 @@ impl Store {
 ///
 /// # Errors
 /// The snapshot is malformed.
-pub(crate) fn restore<M: StateMachine>(
+pub fn restore<M: StateMachine>(
     meta: &SnapshotMeta,
     slices: &[Vec<u8>],
 ) -> Result<RestoredState<M>, CodecError> {

@@ -7,11 +7,11 @@
 use super::faults::Faults;
 use super::ledger::{SimTime, Violation};
 use super::node::Clock;
-use super::rng::Rng;
 use quorate_core::error::Error;
 use quorate_core::machine::{InboxRow, Op, OpKey, Origin, StateMachine};
 use quorate_core::replica::{Request, Response};
 use quorate_core::types::{MonoInstant, NodeId, Principal};
+use quorate_harness::Rng;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 

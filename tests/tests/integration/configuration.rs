@@ -49,7 +49,7 @@ these patterns: {}.
 #[test]
 fn the_configuration_reference_matches_the_settings() {
     // docs/configuration.md must be up to date. UPDATE_DOCS=1 regenerates it.
-    let path = &format!("{}/docs/configuration.md", super::ROOT);
+    let path = &format!("{}/docs/configuration.md", quorate_tidy::ROOT);
     let fresh = reference();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, &fresh).unwrap();
@@ -57,6 +57,6 @@ fn the_configuration_reference_matches_the_settings() {
     let committed = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         committed == fresh,
-        "docs/configuration.md is stale: UPDATE_DOCS=1 cargo test -p quorate-tidy configuration"
+        "docs/configuration.md is stale: UPDATE_DOCS=1 cargo test --test integration configuration"
     );
 }

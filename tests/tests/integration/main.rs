@@ -1,8 +1,11 @@
-//! Tests with real processes and with the simulator, in one program.
+//! Tests of clusters of real processes, and of the pages that are generated from the core.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod chaos;
+mod configuration;
 mod membership;
 mod memory;
+mod metrics;
 mod rolling;
-mod simulation;
+mod tables;
 mod values;

@@ -1,8 +1,8 @@
 //! Proves with real processes that members can be replaced under load, and added and removed while versions are mixed.
 
 use quorate_leader_election::Election;
-use quorate_tests::load::Load;
-use quorate_tests::processes::Cluster;
+use quorate_processes::Cluster;
+use quorate_processes::load::Load;
 use quorate_work_queue::{ChangeRequest, NewMember, NodeConfig, Principal, Queue};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -14,7 +14,7 @@ const ROUNDS: u64 = 3;
 
 /// Runs `quorate cluster …`. Returns its JSON, or its error.
 async fn quorate(cluster: &Cluster, arguments: &str) -> Result<Value, String> {
-    let mut command = tokio::process::Command::new(quorate_tests::processes::binary().unwrap());
+    let mut command = tokio::process::Command::new(quorate_processes::binary().unwrap());
     let command = command
         .args(["-o", "json", "cluster"])
         .args(arguments.split(' '));

@@ -5,7 +5,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use quorate_core::error::{Code, Kind};
 use quorate_core::types::Name;
-use quorate_tests::processes::Cluster;
+use quorate_processes::Cluster;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{
     Command, Completion, Lease, LeaseRequest, NewJob, OnDead, Reply, Settle, Settlement,

@@ -63,11 +63,15 @@ fn reference() -> String {
 #[test]
 fn the_metrics_reference_matches_the_catalog() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(format!("{}/docs/metrics.md", super::ROOT), reference()).unwrap();
+        std::fs::write(
+            format!("{}/docs/metrics.md", quorate_tidy::ROOT),
+            reference(),
+        )
+        .unwrap();
     }
     assert!(
-        super::read("docs/metrics.md") == reference(),
-        "docs/metrics.md is stale: UPDATE_DOCS=1 cargo test -p quorate-tidy metrics"
+        quorate_tidy::read("docs/metrics.md") == reference(),
+        "docs/metrics.md is stale: UPDATE_DOCS=1 cargo test --test integration metrics"
     );
 }
 
@@ -125,10 +129,10 @@ fn check(source: &str, is_dynamic: bool, used: &mut BTreeSet<&'static str>) -> V
 #[test]
 fn the_source_code_records_exactly_the_metrics_of_the_catalog() {
     let (mut used, mut problems) = (BTreeSet::new(), Vec::new());
-    for path in super::files("") {
+    for path in quorate_tidy::files("") {
         if path.ends_with(".rs") && !path.contains("tests") && !path.starts_with("examples") {
             let is_dynamic = DYNAMIC.iter().any(|start| path.starts_with(start));
-            let found = check(&super::pure::production(&path), is_dynamic, &mut used);
+            let found = check(&quorate_tidy::production(&path), is_dynamic, &mut used);
             problems.extend(found.iter().map(|problem| format!("{path}: {problem}")));
         }
     }
@@ -153,14 +157,14 @@ fn the_source_code_records_exactly_the_metrics_of_the_catalog() {
 #[test]
 fn docs_dashboards_and_alerts_name_only_metrics_of_the_catalog() {
     let mut unknown = BTreeSet::new();
-    let mut files = [super::files("docs"), super::files("deploy")].concat();
+    let mut files = [quorate_tidy::files("docs"), quorate_tidy::files("deploy")].concat();
     files.retain(|path| {
         [".md", ".json", ".yml", ".yaml"]
             .iter()
             .any(|end| path.ends_with(end))
     });
     for path in files {
-        let text = super::read(&path);
+        let text = quorate_tidy::read(&path);
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         for word in words.filter(|word| word.starts_with("quorate_")) {
             let stems = ["", "_bucket", "_sum", "_count"].map(|end| word.strip_suffix(end));

@@ -2,8 +2,8 @@
 //! until the new machine level is activated.
 
 use quorate_leader_election::Election;
-use quorate_tests::load::{Load, Outcome};
-use quorate_tests::processes::Cluster;
+use quorate_processes::Cluster;
+use quorate_processes::load::{Load, Outcome};
 use quorate_work_queue::Queue;
 use std::time::{Duration, Instant};
 
@@ -69,7 +69,7 @@ async fn mark_at_each(cluster: &Cluster, number: u64) -> Vec<(u16, String)> {
 
 /// Runs `quorate cluster upgrade`. Returns whether it succeeded, and its output.
 fn activate(cluster: &Cluster) -> (bool, String) {
-    let output = std::process::Command::new(quorate_tests::processes::binary().unwrap())
+    let output = std::process::Command::new(quorate_processes::binary().unwrap())
         .args(["cluster", "upgrade", "--servers", &cluster.urls().join(",")])
         .output()
         .unwrap();

@@ -1,8 +1,8 @@
 //! Proves with real processes that a damaged payload is never delivered, and that a member receives only the values that it lacks.
 
 use quorate_core::error::Error;
-use quorate_tests::backlog::Backlog;
-use quorate_tests::processes::Cluster;
+use quorate_processes::Cluster;
+use quorate_processes::backlog::Backlog;
 use quorate_work_queue::Queue;
 use std::time::Duration;
 

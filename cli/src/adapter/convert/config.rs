@@ -17,18 +17,18 @@ const MAX_AGE_MS: u64 = 300_000;
 
 /// A valid adapters file.
 #[derive(Debug, Default)]
-pub(crate) struct Config {
+pub struct Config {
     /// Whether the output of the application becomes structured lines.
     pub(crate) logs: bool,
-    pub(crate) health: Option<(Source, Option<Check>)>,
+    pub health: Option<(Source, Option<Check>)>,
     /// The status pages, by name.
-    pub(crate) status: BTreeMap<String, (Source, Vec<Metric>)>,
+    pub status: BTreeMap<String, (Source, Vec<Metric>)>,
     pub(crate) statsd: Option<Statsd>,
 }
 
 /// A way to obtain a *page*, which is a text from the application.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub struct Source {
     pub(crate) location: Location,
     pub(crate) timeout: Duration,
 }
@@ -94,7 +94,7 @@ pub(super) struct MetricTable {
 
 impl Config {
     /// Parses the file. The error names the place of the first problem.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
         let health = file.health.map(SourceTable::health).transpose();
         let health = health.map_err(|error| format!("health: {error}"))?;

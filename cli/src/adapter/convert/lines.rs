@@ -17,7 +17,7 @@ const LEVEL_WORDS_MAX: usize = 16;
 
 /// Converts one stream.
 #[derive(Debug)]
-pub(crate) struct Converter {
+pub struct Converter {
     /// The fields that are added to each line.
     fields: Vec<(&'static str, Value)>,
     /// The start of the current line.
@@ -30,7 +30,7 @@ pub(crate) struct Converter {
 
 impl Converter {
     /// Creates a converter that adds these fields to each line, and the name of the stream.
-    pub(crate) fn new(stream: &str, mut fields: Vec<(&'static str, Value)>) -> Self {
+    pub fn new(stream: &str, mut fields: Vec<(&'static str, Value)>) -> Self {
         fields.extend([("stream", stream.into()), ("target", "application".into())]);
         Self {
             fields,
@@ -42,7 +42,7 @@ impl Converter {
 
     /// Consumes bytes until a line is complete, and returns it without a line feed. Returns `None` if it needs more bytes. A
     /// carriage return also ends a line, because programs separate their progress reports with it.
-    pub(crate) fn next(&mut self, bytes: &mut &[u8], now: SystemTime) -> Option<String> {
+    pub fn next(&mut self, bytes: &mut &[u8], now: SystemTime) -> Option<String> {
         while let Some((&byte, rest)) = bytes.split_first() {
             *bytes = rest;
             if matches!(byte, b'\n' | b'\r') {
@@ -63,7 +63,7 @@ impl Converter {
     }
 
     /// Converts the current line, unless it is blank. Call it at the end of the stream, where a line can lack its line feed.
-    pub(crate) fn finish(&mut self, now: SystemTime) -> Option<String> {
+    pub fn finish(&mut self, now: SystemTime) -> Option<String> {
         let text = String::from_utf8_lossy(&self.line).into_owned();
         self.line.clear();
         if text.trim().is_empty() {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// The condition under which a page shows a healthy application.
 #[derive(Debug)]
-pub(crate) enum Check {
+pub enum Check {
     Matches(Regex),
     Equals { pointer: String, expected: Value },
 }
@@ -34,7 +34,7 @@ impl Check {
     }
 
     /// Returns the reason if the condition does not hold. The reason is public, so it contains nothing from the page.
-    pub(crate) fn apply(&self, page: &str) -> Result<(), String> {
+    pub fn apply(&self, page: &str) -> Result<(), String> {
         match self {
             Self::Matches(regex) if regex.is_match(page) => Ok(()),
             Self::Matches(_) => Err("the page does not match the regex".into()),
@@ -49,7 +49,7 @@ impl Check {
 
 /// A metric and its place in a page.
 #[derive(Debug)]
-pub(crate) struct Metric {
+pub struct Metric {
     pub(crate) name: String,
     help: String,
     scale: f64,
@@ -156,11 +156,7 @@ impl Selector {
 }
 
 /// Returns the metrics of a page in the format of Prometheus. The error contains nothing from the page.
-pub(crate) fn convert(
-    metrics: &[Metric],
-    page: &str,
-    skipped: &mut Skipped,
-) -> Result<String, String> {
+pub fn convert(metrics: &[Metric], page: &str, skipped: &mut Skipped) -> Result<String, String> {
     let needs_json = |metric: &Metric| matches!(metric.selector, Selector::Pointer(_));
     let json = match metrics.iter().any(needs_json) {
         true => parse_json(page)?,

@@ -13,7 +13,7 @@ pub(super) const SERIES_BYTES_MAX: usize = 512;
 
 /// The numbers of values that a source did not convert.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Skipped {
+pub struct Skipped {
     /// Metrics that were not found in a page.
     pub(crate) missing: u64,
     /// Values that are malformed or contradict others.

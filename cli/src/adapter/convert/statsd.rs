@@ -21,7 +21,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The metrics that an application has sent.
 #[derive(Debug, Default)]
-pub(crate) struct Registry {
+pub struct Registry {
     /// The names of the metrics of other sources.
     reserved_names: BTreeSet<String>,
     max_age: Duration,
@@ -210,7 +210,7 @@ impl Series {
 
 impl Registry {
     /// Creates a registry that rejects the reserved names. A series is stale after `max_age` without an update.
-    pub(crate) fn new(reserved_names: BTreeSet<String>, max_age: Duration) -> Self {
+    pub fn new(reserved_names: BTreeSet<String>, max_age: Duration) -> Self {
         Self {
             reserved_names,
             max_age,
@@ -219,7 +219,7 @@ impl Registry {
     }
 
     /// Adds the lines of a datagram.
-    pub(crate) fn receive(&mut self, datagram: &[u8], now: Instant) {
+    pub fn receive(&mut self, datagram: &[u8], now: Instant) {
         let datagram = String::from_utf8_lossy(datagram);
         for line in datagram
             .lines()
@@ -309,7 +309,7 @@ impl Registry {
     }
 
     /// Appends the metrics, without stale gauges. A stale set is empty, and totals do not become stale.
-    pub(crate) fn write(&self, text: &mut String, now: Instant) {
+    pub fn write(&self, text: &mut String, now: Instant) {
         let is_current = |at: Instant| now - at <= self.max_age;
         for (name, (kind, series)) in &self.metrics {
             let type_name = match kind {

@@ -1,7 +1,7 @@
 //! Open files of the simulated disk.
 
 use super::SimDisk;
-use quorate_core::log::DiskFile;
+use crate::log::DiskFile;
 use std::io;
 use std::sync::Arc;
 

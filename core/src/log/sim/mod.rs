@@ -1,11 +1,9 @@
-//! A simulated disk with faults. The tests of this crate and the simulator of the crate `quorate-tests` include this
-//! module.
+//! A simulated disk with faults, for the tests of this crate and for the simulator.
 //!
 //! It distinguishes what a process sees from what is durable. [`SimDisk::crash`] returns the disk after a power cut:
 //! each write that was not synced is lost, kept, torn or zeroed, and each change of a name that was not synced is lost
 //! or kept, as determined by a seed. [`Faults`] contains the faults that a test injects. The disk has no clock: a disk
 //! is slow if its caller reports completion late.
-#![allow(dead_code, unreachable_pub, reason = "each crate uses a part of it")]
 
 mod file;
 mod inode;
@@ -13,9 +11,9 @@ mod rng;
 
 pub use file::SimFile;
 
+use crate::lock;
+use crate::log::Disk;
 use inode::Inode;
-use quorate_core::lock;
-use quorate_core::log::Disk;
 use rng::Rng;
 use std::collections::BTreeMap;
 use std::io;

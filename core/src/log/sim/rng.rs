@@ -1,7 +1,7 @@
 //! A small random number generator with a seed (splitmix64; Steele, Lea, Flood, "Fast splittable pseudorandom number
 //! generators", 2014). Its sequence must never change, so that seeds can be replayed in later versions.
 
-use quorate_core::hash;
+use crate::hash;
 
 #[derive(Debug)]
 pub(super) struct Rng(u64);

@@ -5,7 +5,6 @@ mod chaos;
 mod cluster;
 mod counter;
 mod faults;
-mod follower;
 mod leases;
 mod levels;
 mod linearizable;

@@ -2,7 +2,7 @@
 
 use super::cluster::{client, name, restore};
 use super::counter::{Command, Counter};
-use super::follower::follower;
+use crate::replica::sim::follower;
 use crate::replica::*;
 use crate::types::{DiskId, NodeId};
 use bytes::Bytes;

@@ -6,7 +6,8 @@
 
 mod chart;
 mod format;
-mod prefix;
+#[doc(hidden)]
+pub mod prefix;
 mod session;
 mod site;
 mod visit;

@@ -13,11 +13,11 @@ const ATTRIBUTES: [&str; 3] = [" href=\"", " src=\"", " action=\""];
 
 /// A path such as `/a/b`, or an empty one. It cannot name another host, and needs no escaping in HTML, a header or a cookie.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Prefix(String);
+pub struct Prefix(String);
 
 impl Prefix {
     /// Returns the prefix of a request, or `None` if it is not a plain path. Each proxy of a chain appends its part to the list.
-    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+    pub fn of(headers: &HeaderMap) -> Option<Self> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:@".contains(&byte);
         let is_segment =
             |text: &str| !matches!(text, "" | "." | "..") && text.bytes().all(is_plain);
@@ -32,12 +32,12 @@ impl Prefix {
     }
 
     /// Returns the path by which a browser reaches a path of this server.
-    pub(super) fn path(&self, path: &str) -> String {
+    pub fn path(&self, path: &str) -> String {
         format!("{}{path}", self.0)
     }
 
     /// Adds the prefix to the addresses in a page that belong to the dashboard.
-    pub(super) fn page(&self, page: String) -> String {
+    pub fn page(&self, page: String) -> String {
         if self.0.is_empty() {
             return page;
         }

@@ -35,7 +35,7 @@ pub(in crate::runtime) fn decode<T: DeserializeOwned>(
 }
 
 /// Returns the path of the field at which decoding fails. It is determined only after a failure, because it needs allocations.
-pub fn error_path<T: DeserializeOwned>(json: &[u8]) -> Option<String> {
+pub(super) fn error_path<T: DeserializeOwned>(json: &[u8]) -> Option<String> {
     let (mut reader, bytes) = (serde_json::Deserializer::from_slice(json), Cell::new(0));
     let error = serde_path_to_error::deserialize::<_, T>(Measured(&mut reader, &bytes)).err()?;
     Some(error.path().to_string()).filter(|path| path != ".")

@@ -90,7 +90,7 @@ pub(crate) fn version(lease: &Value) -> Arc<str> {
 }
 
 /// Returns the record of any Lease.
-pub(crate) fn record(lease: &Value) -> Record {
+pub fn record(lease: &Value) -> Record {
     let text = lease["metadata"]["annotations"][ANNOTATION].as_str();
     let annotation: Value = serde_json::from_str(text.unwrap_or_default()).unwrap_or_default();
     Record {
@@ -126,7 +126,7 @@ fn claim(lease: &Value, annotation: Option<Annotation>) -> Claim {
 }
 
 /// Returns a Lease as the store reports it.
-pub(crate) fn stored(mut lease: Value) -> Stored {
+pub fn stored(mut lease: Value) -> Stored {
     // The server keeps this large field if a write omits it.
     if let Some(Value::Object(metadata)) = lease.get_mut("metadata") {
         metadata.remove("managedFields");
@@ -139,7 +139,7 @@ pub(crate) fn stored(mut lease: Value) -> Stored {
 }
 
 /// Returns the Lease that replaces `previous`. It keeps the UID, the `resourceVersion`, and all that others have added.
-pub(crate) fn next(
+pub fn next(
     election: &Name,
     previous: Option<&Stored>,
     record: &Record,

@@ -1,7 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 mod errors;
-mod lease;
+#[doc(hidden)]
+pub mod lease;
 
 use async_trait::async_trait;
 use errors::{Attempt, Errors};

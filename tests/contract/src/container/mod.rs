@@ -1,14 +1,10 @@
 //! Shared code of the API tests: a container with the real runtime and the real machine but without replication, and a
 //! client for each protocol.
-#![allow(
-    dead_code,
-    unreachable_pub,
-    reason = "each test binary uses a part of it"
-)]
 
 pub mod backend;
-pub mod http;
 pub mod rest;
+
+pub use quorate_harness::http;
 
 use backend::Backend;
 use quorate_core::runtime::settings::FlagValues;

@@ -5,8 +5,8 @@
 
 use super::planner::{enqueue, name, with_rules};
 use super::*;
-use crate::sim::rng::Rng;
 use quorate_core::types::LogTime;
+use quorate_harness::Rng;
 use quorate_work_queue::machine::{
     BatchState, Completion, Counts, Dependency, Failure, JobId, OnDeadDependency, Rule,
 };

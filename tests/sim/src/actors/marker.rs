@@ -2,7 +2,7 @@
 //! accept all of them afterwards.
 
 use super::{RetriedCall, key};
-use crate::sim::workload::{Call, CallResult, Effects, Record as _, Signal, Workload};
+use crate::workload::{Call, CallResult, Effects, Record as _, Signal, Workload};
 use quorate_core::error::Code;
 use quorate_core::machine::StateMachine;
 use quorate_core::next_level::Added;

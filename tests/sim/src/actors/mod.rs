@@ -27,10 +27,10 @@ pub(crate) use reader::Reader;
 pub(crate) use tenant::Tenant;
 pub(crate) use worker::Worker;
 
-use crate::sim::ledger::{Ledger, SimTime};
-use crate::sim::node::Clock;
-use crate::sim::queue::Queue;
-use crate::sim::workload::{self, Record as _, Workload};
+use crate::ledger::{Ledger, SimTime};
+use crate::node::Clock;
+use crate::queue::Queue;
+use crate::workload::{self, Record as _, Workload};
 use quorate_core::error::{Code, Error};
 use quorate_core::lease::{ClientLease, LeaseParams};
 use quorate_core::machine::OpKey;
@@ -45,13 +45,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A request of an actor.
-pub(crate) type Call = crate::sim::workload::Call<QueueStateMachine>;
+pub(crate) type Call = crate::workload::Call<QueueStateMachine>;
 /// The response to a [`Call`].
-pub(crate) type CallResult = crate::sim::workload::CallResult<QueueStateMachine>;
+pub(crate) type CallResult = crate::workload::CallResult<QueueStateMachine>;
 /// An input of an actor.
-pub(crate) type Signal = crate::sim::workload::Signal<QueueStateMachine>;
+pub(crate) type Signal = crate::workload::Signal<QueueStateMachine>;
 /// The requests and timers of an actor.
-pub(crate) type Effects<'a> = crate::sim::workload::Effects<'a, Queue>;
+pub(crate) type Effects<'a> = crate::workload::Effects<'a, Queue>;
 
 /// Time in ms after which an actor repeats a call without a response.
 const CALL_MS: u64 = 700;

@@ -2,8 +2,8 @@
 //! the events of its queue and of single jobs. It is also the worker of this queue. `audit` checks the jobs at the end of the run.
 
 use super::*;
-use crate::sim::rng::Rng;
 use quorate_core::types::LogTime;
+use quorate_harness::Rng;
 use quorate_work_queue::machine::{
     Completion, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure, JobChange,
     JobId, JobRules, Missed, OnDeadDependency, Order, Overlap, Position, QueueEvent, Redrive,

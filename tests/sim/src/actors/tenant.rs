@@ -3,7 +3,7 @@
 
 use super::planner::name;
 use super::*;
-use crate::sim::rng::Rng;
+use quorate_harness::Rng;
 use quorate_work_queue::machine::{
     Completion, Failure, Fairness, JobId, Quarantine, Resources, Speculation, WorkerState,
 };

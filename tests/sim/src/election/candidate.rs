@@ -10,9 +10,9 @@
 use super::ledger::Ledger;
 use super::planted::{self, Bug};
 use super::{Elections, TTL_MS, candidate, elections};
-use crate::sim::actors::key;
-use crate::sim::ledger::SimTime;
-use crate::sim::workload::{Call, CallResult, Effects, Signal};
+use crate::actors::key;
+use crate::ledger::SimTime;
+use crate::workload::{Call, CallResult, Effects, Signal};
 use quorate_core::error::{Code, Error};
 use quorate_core::lease::{ClientLease, LeaseParams};
 use quorate_core::types::{FencingToken, MonoInstant, Name};

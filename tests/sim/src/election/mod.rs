@@ -13,7 +13,6 @@ use super::actors::{Marked, Marker};
 use super::faults::{Faults, TargetedFault};
 use super::ledger::SimTime;
 use super::node::Clock;
-use super::rng::Rng;
 use super::workload::{Effects, Fill, Record as _, Signal, Workload};
 use candidate::Candidate;
 use ledger::Ledger;
@@ -21,6 +20,7 @@ use operator::Operator;
 use quorate_core::machine::{LeaderState, StateMachine};
 use quorate_core::next_level::Added;
 use quorate_core::types::{LogTime, MonoInstant, Name, NodeId};
+use quorate_harness::Rng;
 use quorate_leader_election::machine::{
     Answer, Command, Done, ElectionLeaderState, ElectionStateMachine, Event, Phase, Query, Reply,
     Settings,

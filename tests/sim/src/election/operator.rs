@@ -2,10 +2,10 @@
 //! arrive late.
 
 use super::{CANDIDATES, Elections, candidate, elections};
-use crate::sim::actors::key;
-use crate::sim::rng::Rng;
-use crate::sim::workload::{Call, CallResult, Effects, Signal};
+use crate::actors::key;
+use crate::workload::{Call, CallResult, Effects, Signal};
 use quorate_core::types::Name;
+use quorate_harness::Rng;
 use quorate_leader_election::machine::{Answer, Command, ElectionStateMachine, Query, Settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;

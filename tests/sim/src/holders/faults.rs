@@ -2,7 +2,7 @@
 
 use super::host::Shared;
 use super::{STEP_MS, World};
-use crate::sim::Rng;
+use crate::Rng;
 use quorate_core::lock;
 
 /// The faults and other events that enough seeds must contain.

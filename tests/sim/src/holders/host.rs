@@ -3,7 +3,7 @@
 use super::faults::Faults;
 use super::ledger::{Belief, Ledger, Subject};
 use super::network::Network;
-use crate::sim::{Rng, Violation};
+use crate::{Rng, Violation};
 use axum::Router;
 use axum::body::Body;
 use http_body_util::BodyExt as _;

@@ -1,6 +1,6 @@
 //! Records what the applications see, and checks it against the promises.
 
-use crate::sim::Violation;
+use crate::Violation;
 use quorate_work_queue::JobId;
 use quorate_work_queue::machine::{JobView, State};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! A simulated process is a tokio runtime whose clock moves only when the simulation lets it. Dropping it is a crash.
 
-use crate::sim::Rng;
+use crate::Rng;
 use futures::FutureExt as _;
 use std::time::Duration;
 use tokio::runtime::{Builder, EnterGuard, Runtime};

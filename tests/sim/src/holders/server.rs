@@ -4,7 +4,7 @@ use super::NAME;
 use super::host::Shared;
 use super::network::Request;
 use super::process::Process;
-use crate::sim::Rng;
+use crate::Rng;
 use quorate_core::error::Error;
 use quorate_core::log::MemDisk;
 use quorate_core::node::{Config, Node};

@@ -2,7 +2,7 @@
 
 use super::faults::Faults;
 use super::{MS, Time};
-use crate::sim::Violation;
+use crate::Violation;
 use quorate_core::types::FencingToken;
 use std::collections::BTreeMap;
 

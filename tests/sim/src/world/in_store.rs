@@ -2,7 +2,7 @@
 //! their callers have given up, its clock steps, and applications commit rows out of order. In some runs it loses commits.
 
 use super::*;
-use crate::sim::database::{Database, Tables};
+use crate::database::{Database, Tables};
 use quorate_core::log::values::StoredSnapshot;
 use quorate_core::machine::InboxRow;
 use quorate_core::replica::store::{Mark, Position, Reply, Stale, Task, Ticket, Upkeep};

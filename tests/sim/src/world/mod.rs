@@ -12,19 +12,18 @@ mod targeted_faults;
 mod upgrade;
 mod values;
 
-use crate::disk::SimDisk;
-use crate::sim::faults::Faults;
-use crate::sim::ledger::SimTime;
-use crate::sim::network::Network;
-use crate::sim::node::{CLUSTER, Clock, DiskWork, RunningNode, SLACK_BYTES, SimNode};
-use crate::sim::quorums::{Breach, Quorums};
-use crate::sim::report::Report;
-use crate::sim::rng::Rng;
-use crate::sim::store::Store;
-use crate::sim::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
+use crate::faults::Faults;
+use crate::ledger::SimTime;
+use crate::network::Network;
+use crate::node::{CLUSTER, Clock, DiskWork, RunningNode, SLACK_BYTES, SimNode};
+use crate::quorums::{Breach, Quorums};
+use crate::report::Report;
+use crate::store::Store;
+use crate::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
 use in_store::{InStore, StoreEvent};
 use members::Operator;
 use quorate_core::error::Error;
+use quorate_core::log::sim::SimDisk;
 use quorate_core::machine::StateMachine;
 use quorate_core::next_level;
 use quorate_core::replica::{
@@ -32,6 +31,7 @@ use quorate_core::replica::{
     SnapshotMeta, Status,
 };
 use quorate_core::types::{DiskId, LogIndex, NodeId};
+use quorate_harness::Rng;
 use quorate_proto::peer::RaftMessage;
 use snapshots::Transfer;
 use std::cmp::Reverse;

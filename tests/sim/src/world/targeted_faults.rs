@@ -1,7 +1,7 @@
 //! Injects targeted faults, see [`TargetedFault`].
 
 use super::*;
-use crate::sim::faults::TargetedFault;
+use crate::faults::TargetedFault;
 
 /// Mean time between two targeted faults.
 pub(super) const EVERY_MS: u64 = 1_500;

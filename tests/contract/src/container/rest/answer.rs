@@ -41,6 +41,7 @@ pub(super) struct Problem {
     pub(super) status: u16,
     pub(super) detail: String,
     pub(super) code: String,
+    #[allow(dead_code, reason = "unknown members are refused")]
     pub(super) outcome: String,
     pub(super) retryable: bool,
     pub(super) retry_after_ms: Option<u64>,

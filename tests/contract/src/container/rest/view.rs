@@ -65,7 +65,6 @@ pub(super) struct QueueIn {
     max_bytes_per_key: Option<u64>,
     quarantine: Option<Quarantine>,
     speculation: Option<Speculation>,
-    #[cfg(feature = "next-level")]
     pub(super) added: u64,
     pub(super) counts: CountsIn,
     pub(super) bytes: u64,
@@ -100,7 +99,6 @@ impl From<QueueIn> for QueueView {
                 max_bytes_per_key: queue.max_bytes_per_key,
                 quarantine: queue.quarantine,
                 speculation: queue.speculation,
-                #[cfg(feature = "next-level")]
                 added: quorate_core::next_level::Added(queue.added),
             }),
             paused: queue.paused,

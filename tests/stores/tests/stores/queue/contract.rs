@@ -1,39 +1,23 @@
 //! Proves that both engines pass the scenarios of the queue's contract, over REST and over gRPC.
 
 use super::{config, start};
-use crate::container::Container;
-use futures::future::LocalBoxFuture;
 use futures::{StreamExt as _, stream};
+use quorate_queue_contract::container::Container;
+use quorate_queue_contract::scenarios::{SCENARIOS, Scenario, Wire, assert_protocols_agree};
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::Postgres;
 use quorate_work_queue::NodeConfig;
 use quorate_work_queue::service::QueueService;
-use scenarios::{SCENARIOS, Wire, assert_protocols_agree};
 use std::sync::Arc;
 
 /// Most scenarios mainly wait, but each has its own node with several connections.
 const CONCURRENCY: usize = 4;
 
-type Scenario = for<'a> fn(&'a Wire) -> LocalBoxFuture<'a, ()>;
-
-/// Lists the scenarios with their names.
-macro_rules! scenarios {
-    ($($(#[$doc:meta])* $name:ident($wire:ident) $body:block)*) => {
-        $($(#[$doc])* async fn $name($wire: &Wire) $body)*
-
-        pub(super) const SCENARIOS: &[(&str, super::Scenario)] =
-            &[$((stringify!($name), |wire| Box::pin($name(wire)))),*];
-    };
-}
-
-#[path = "../../../../../work-queue/tests/contract/scenarios.rs"]
-mod scenarios;
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_contract_holds_on_postgres() {
-    if let Some(server) = Postgres::new().await {
-        check_all(|name| config(server.port(), name)).await;
-    }
+    let server = Postgres::new().await;
+    check_all(|name| config(server.port(), name)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

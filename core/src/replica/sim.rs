@@ -1,14 +1,12 @@
-//! The replica to which arbitrary messages are sent. The fuzzer includes this module.
+//! The replica to which the tests and the fuzzer send arbitrary messages.
 
+use crate::machine::StateMachine;
+use crate::replica::{Boot, Config, HardState, LogEntry, Member, Replica};
+use crate::types::{ClockReading, ClusterId, DiskId, GroupId, LogIndex, MonoInstant, NodeId, Term};
 use bytes::Bytes;
-use quorate_core::machine::StateMachine;
-use quorate_core::replica::{Boot, Config, HardState, LogEntry, Member, Replica};
-use quorate_core::types::{
-    ClockReading, ClusterId, DiskId, GroupId, LogIndex, MonoInstant, NodeId, Term,
-};
 
 /// Returns a follower of a cluster with three members and a short log, and the time at which it starts.
-pub(crate) fn follower<M: StateMachine>() -> (Replica<M>, ClockReading) {
+pub fn follower<M: StateMachine>() -> (Replica<M>, ClockReading) {
     let config = Config::new(NodeId(1), GroupId(0), ClusterId(9), 1, 1);
     let member = |node| Member::voter(NodeId(node), DiskId(u128::from(node)));
     let entry = |index| LogEntry {

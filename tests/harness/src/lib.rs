@@ -1,0 +1,12 @@
+//! What the tests and the benchmarks share: ports, directories, child processes, an HTTP client and seeded random numbers.
+
+mod host;
+pub mod http;
+mod process;
+mod programs;
+mod rng;
+
+pub use host::{free_ports, temp_dir};
+pub use process::{Server, Usage, clean_command, memory};
+pub use programs::find_program;
+pub use rng::Rng;

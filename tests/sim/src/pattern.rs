@@ -1,0 +1,31 @@
+//! The simulations that can be selected.
+
+use crate::{Run, holders, run, run_election, run_in_store, store_election};
+
+/// A pattern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Pattern {
+    /// The work queue
+    Queue,
+    /// The work queue with its log in a database
+    QueueInStore,
+    /// Leader election
+    Election,
+    /// Leader election in a store, without a cluster
+    Stores,
+    /// The producers, workers, candidates and sidecars that users run
+    Holders,
+}
+
+impl Pattern {
+    /// Returns the simulation of this pattern.
+    pub fn run(self) -> Run {
+        match self {
+            Self::Queue => run,
+            Self::QueueInStore => run_in_store,
+            Self::Election => run_election,
+            Self::Stores => store_election::run,
+            Self::Holders => holders::run,
+        }
+    }
+}
