@@ -15,10 +15,11 @@ BIN := $(abspath $(TARGET))/$(HOST)/debug
 TOOLS := $(abspath $(TARGET))/tools
 # The film of `make demo`. The shell reads it, so that its name can contain any character.
 export INPUT
-# The demo is built once, so it skips the extra work that makes a second build faster, and the client for Kubernetes.
-BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --no-default-features -p quorate -p transcode
+# The demo is built once, so it skips the extra work that makes a second build faster.
+BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --no-default-features -p transcode
+RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
+.PHONY: help setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
 
 include tests/steps.mk tests/soak.mk
 
@@ -57,16 +58,17 @@ images: ## build the container images and their bills of materials; needs docker
 	OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
 
 e2e: ## test real containers on the Docker engine of this host: faults, restarts, full disks, unauthorized peers, Compose files; and metrics with Prometheus
-	+$(RUN_STEPS) $(E2E_STEPS)
+	@$(RUN_STEPS) $(E2E_STEPS)
 
 demo: ## transcode a film with three queue nodes and three workers while some are killed; INPUT=film.mp4 uses your own; STORE=postgres keeps the log in PostgreSQL
 	$(if $(filter-out postgres,$(STORE)),$(error STORE must be postgres or empty))
-	tools/install-ffmpeg.sh
-	$(BUILD_DEMO)$(if $(STORE), --features quorate/postgres)
+	PATH=$$(tools/install-ffmpeg.sh):$$PATH
+	$(if $(STORE),tools/install-postgres.sh > /dev/null)
+	$(BUILD_DEMO)$(if $(STORE), --features postgres)
 	exec $(if $(STORE),tools/with-postgres.sh )$(TARGET)/debug/transcode demo --dir target/demo $(if $(STORE),--store {} )$${INPUT:+--drop all -- "$$INPUT"}
 
 demo-ladder: ## the same with three renditions in HLS, a target for their quality, and a report
-	tools/install-ffmpeg.sh
+	PATH=$$(tools/install-ffmpeg.sh):$$PATH
 	$(BUILD_DEMO)
 	exec $(TARGET)/debug/transcode demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
 	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+--drop all -- "$$INPUT"}
@@ -76,31 +78,41 @@ demo-kubernetes: e2e-images ## transcode a film with the Helm chart on a test cl
 
 kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes through upgrades, lost nodes and lost volumes; needs root and cgroup v1
 	tests/kube/cluster check
-	tools/install-venv.sh $(TARGET)/$(HOST)/tmp/moto tests/s3/requirements.txt
+	tools/install-venv.sh $(TARGET)/moto tests/s3/requirements.txt
 	tests/upgrade/build-commit.sh 2ca280bf $(TARGET)/upgrade --server
-	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/$(HOST)/tmp/moto/bin/moto_server
+	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/moto/bin/moto_server
 
-test: ## run every test: units, models, sockets, killed processes, simulated clusters, planted bugs; ALSO="lint deny" adds steps
-	+failures=$$(mktemp)
-	trap 'rm "$$failures"' EXIT
-	$(RUN_STEPS) FAILURES=$$failures $(TEST_STEPS) $(patsubst e2e,$(E2E_STEPS),$(ALSO))
-	if [ -s "$$failures" ]; then echo 'these steps failed; their output is above:' $$(< "$$failures") >&2; exit 1; fi
+setup: ## install the servers and tools that `make test ALL=1` needs; FULL=1 adds those of `make test-full`
+	tools/setup.sh $(if $(FULL),full)
 
-compat: compat-rust compat-programs ## check that all that version 0.1.0 offers still exists: Rust items, routes, methods, flags, settings, metrics, Python names
+check: ## check the format, the docs, the lints and the types, the cheapest first; installs its linters
+	@$(RUN_STEPS) $(QUICK_CHECKS)
+	$(RUN_STEPS) check-clippy check-shipped
 
-upgrade-test: test-build ## build version 0.1.0, and upgrade its clusters under load, roll back, activate, and run its clients; needs the git history
+lint: check
+
+test: ## run the tests that need only Rust: units, models, sockets, killed processes, simulations; ALL=1 adds all features and real servers
+	@trap 'echo "The other tests: $(if $(ALL),,make setup && make test ALL=1; )make test-full"' EXIT
+	$(RUN_STEPS) $(if $(ALL),$(ALL_STEPS),test-rust)
+
+test-full: ## run what `make test ALL=1` leaves out: more seeds and faults, the benchmarks, a browser, all containers, Kubernetes
+	@tools/setup.sh full || true
+	$(RUN_STEPS) $(FULL_STEPS)
+
+compat: compat-rust compat-programs ## check that all that the released versions offer still exists: Rust items, routes, methods, flags, settings, metrics, Python names, chart values
+
+upgrade-test: test-build-all ## build the released versions, and upgrade their clusters under load, roll back, activate, and run their clients; needs the git history
 	tests/upgrade/run.py $(BIN)/quorate
 
 deep-test: ## keep 1 GiB of jobs on nodes with 256 MiB, kill them and replace one; BINARIES=DIR uses existing programs
-	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-tests)
+	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-processes)
 	$(or $(BINARIES),$(TARGET)/release)/chaos --pattern backlog
 
 chaos: ## kill three processes 20 times under load, half of the time the leader; SEED=1
-	$(CARGO) build --release -p quorate -p quorate-tests
+	$(CARGO) build --release -p quorate -p quorate-processes
 	$(TARGET)/release/chaos --seed $(or $(SEED),1) --seconds 60 --kills 20
 
-fuzz: ## pass changed inputs to each parser of outside bytes; SECONDS=10 for each of them
-	$(CARGO) build -p quorate-tests --all-features --bin fuzz
+fuzz: test-build-all ## pass changed inputs to each parser of outside bytes; SECONDS=10 for each of them
 	$(BIN)/fuzz --seconds $(or $(SECONDS),10)
 
 fuzz-coverage: ## the same under cargo-fuzz, which follows the coverage; SECONDS=120 for each parser, TARGETS="a b" selects some
@@ -149,18 +161,10 @@ bench-python: ## compare the Python package with Celery and Dramatiq; needs redi
 
 bench-postgres: ## compare the work queue on a private PostgreSQL with a job table, and kill its owner; BINARIES=DIR uses existing programs
 	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-bench)
+	tools/install-postgres.sh > /dev/null
 	exec tools/with-postgres.sh $(or $(BINARIES),$(TARGET)/release)/quorate bench postgres --store {} --aims
 
-lint: ## check the format, run clippy, ruff, mypy and actionlint with every warning as an error, and compile the features that ship
-	$(CARGO) fmt --all --check
-	$(CARGO) fmt --manifest-path tests/browser/Cargo.toml --check
-	rustfmt --edition 2024 --check tests/coverage/parser.rs
-	$(IDLE) $(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
-	$(IDLE) tools/check-shipped-features.sh
-	$(IDLE) tools/lint-python.sh
-	tools/lint-workflows.sh
-
-features: ## compile each published crate with each combination of its features; needs Python
+features: ## compile each published crate with each of its features and each pair; needs Python
 	tools/check-crates.py features
 
 package: ## package the published crates, build them and their docs, and run the programs of the READMEs; needs Python

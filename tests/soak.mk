@@ -10,7 +10,7 @@ SOAK_TEST := $(SOAK_CARGO) test --release --workspace --all-features
 SIMULATE := $(SOAK)/release/simulate --jobs $$(nproc)
 SHIPPED_IMAGES := BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images deploy/images/build
 
-SOAK_FEATURES := $(addprefix soak-features-,$(shell seq 12))
+SOAK_FEATURES := $(addprefix soak-features-,1 2 3 4)
 SOAK_SIMULATIONS := soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
 SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-sizes soak-kubernetes
 SOAK_PARTS := $(SOAK_FEATURES) soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools \
@@ -19,7 +19,8 @@ SOAK_PARTS := $(SOAK_FEATURES) soak-crates upgrade-test soak-parsers-build soak-
 
 # The parts use real clocks or all processors, so they run one after the other.
 soak: ## run everything with large counts, for several hours; tests/README.md names the parts, which can run alone
-	$(MAKE) --no-print-directory --jobs 1 --keep-going $(SOAK_PARTS)
+	@tools/setup.sh full || true
+	$(RUN_STEPS) $(SOAK_PARTS)
 
 $(filter soak-%,$(SOAK_PARTS)): SHELL := tools/run-timed.sh
 $(filter soak-%,$(SOAK_PARTS)): .SHELLFLAGS = $@
@@ -27,7 +28,8 @@ $(filter soak-%,$(SOAK_PARTS)): .SHELLFLAGS = $@
 $(SOAK_FEATURES): soak-features-%:
 	FEATURES_PART=$*/$(words $(SOAK_FEATURES)) tools/check-crates.py features
 
-soak-crates: package deny
+soak-crates:
+	$(MAKE) --no-print-directory package deny
 
 soak-parsers-build:
 	tests/coverage/run 0
@@ -36,7 +38,7 @@ soak-parsers: soak-parsers-build
 	tests/coverage/run 60
 
 soak-tools:
-	$(SOAK_CARGO) build --release -p quorate -p quorate-tests -p transcode --bins
+	$(SOAK_CARGO) build --release -p quorate -p quorate-containers -p quorate-processes -p quorate-sim -p transcode --bins
 	$(SOAK_CARGO) build -p quorate-deploy --bin sbom
 
 $(SOAK_SIMULATIONS): soak-tools
@@ -73,7 +75,6 @@ soak-queue-faults:
 	$(SOAK_BIN)/chaos --pattern pipeline --seed 7 --hundreds 100
 
 soak-other-faults:
-	tools/install-postgres.sh
 	$(SOAK_BIN)/chaos --pattern election --seed 7 --faults 200
 	$(SOAK_BIN)/chaos --pattern postgres --seed 7 --faults 200
 
@@ -85,21 +86,22 @@ soak-sizes:
 	CHECK_SIZES=1 $(SHIPPED_IMAGES)
 
 soak-kubernetes:
-	[ -d /sys/fs/cgroup/memory ] || { echo 'not checked: the chart on a real Kubernetes, which needs cgroup v1' >&2; exit 0; }
+	[ -d /sys/fs/cgroup/memory ] || { echo 'the test cluster needs cgroup v1' >&2; exit 69; }
 	$(MAKE) --no-print-directory kube-test BINARIES=$(SHIPPED)
 
 # These tests need the hooks for planted bugs and for the next machine level.
 soak-units-build:
 	$(SOAK_TEST) --no-run --lib
 
-soak-tests-build: test-install soak-units-build
+soak-tests-build: soak-units-build
 	$(SOAK_TEST) --no-run
 
 soak-tests: soak-tests-build
-	$(SOAK_TEST) --no-fail-fast
+	$(SOAK_TEST) --no-fail-fast --tests -- --include-ignored --exact $$($(SOAK_TEST) --quiet --test films -- --list | $(AS_SKIPS))
+	$(SOAK_TEST) --doc
 
 soak-films: soak-tests-build
 	$(SOAK_TEST) --test films -- --ignored
-	tools/test-seaweedfs.sh $(SOAK_TEST) --test cli --
+	tools/test-seaweedfs.sh $(SOAK_TEST) --test cli -- --include-ignored
 	$(MAKE) --no-print-directory demo-ladder
 	examples/transcode/check-playback.py target/demo-ladder/film $(TARGET)/playback

@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 # that the programs of the patterns need.
 output=$(${CARGO:-cargo} check --locked --message-format short 2>&1) || { echo "$output" >&2; exit 1; }
 if grep -E '(^|: )warning' <<< "$output" | grep -v 'spurious network' >&2; then exit 1; fi
-if ${CARGO:-cargo} tree --locked --edges normal,build --format '{p} {f}' | grep -E 'planted-bugs|next-level' >&2; then
+if ${CARGO:-cargo} tree --locked --edges normal,build --format '{p} {f}' | grep -E 'planted-bugs|next-level|simulation' >&2; then
     echo 'a shipped program has test hooks; only the crate of the tests may turn on these features' >&2
     exit 1
 fi

@@ -14,6 +14,8 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: "0"
+  # The lints and the guard of the Rust API depend on the version.
+  RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
   linux:
@@ -22,16 +24,18 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: ['test ALSO="lint deny"', e2e, portability]
+        command: [.ci/run, make test-full, make portability]
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+        shell: bash
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
       # As root, the targets install the programs that they need.
-      - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.target }}
+      - run: sudo --preserve-env env "PATH=$PATH" ${{ matrix.command }}
 
   crates:
     runs-on: ${{ matrix.os }}
@@ -44,11 +48,24 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      # The crate raft has no protoc for Apple silicon.
-      - uses: mamba-org/setup-micromamba@v2
-        if: runner.os == 'macOS'
-        with:
-          environment-name: protoc
-          create-args: --channel conda-forge libprotobuf=3.21
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+        shell: bash
       - run: make test-crates
-        shell: bash -el {0}
+        shell: bash
+
+  # What a new user runs, without root.
+  first-hour:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        rust: [1.89.0, stable]
+    env:
+      RUSTUP_TOOLCHAIN: ${{ matrix.rust }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: make test demo

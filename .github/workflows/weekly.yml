@@ -9,7 +9,10 @@ permissions:
   contents: read
 
 env:
+  ADVISORIES: required
   CARGO_INCREMENTAL: "0"
+  # The lints and the guard of the Rust API depend on the version.
+  RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
   check:
@@ -20,20 +23,23 @@ jobs:
       matrix:
         # The parts of one job share a build.
         target:
-          - features
+          - soak-features-1 soak-features-2 soak-features-3 soak-features-4
           - soak-crates upgrade-test
           - soak-parsers
           - soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
           - soak-limits soak-queue-faults soak-other-faults soak-containers soak-sizes soak-kubernetes
           - soak-tests soak-films
-          - deny ADVISORIES=required
+          - deny
     steps:
       - uses: actions/checkout@v5
         with:
           # The test of upgrades builds earlier commits.
           fetch-depth: 0
           persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+        shell: bash
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: sudo --preserve-env env "PATH=$PATH" make --keep-going ${{ matrix.target }}
+      - run: sudo --preserve-env env "PATH=$PATH" make setup FULL=1
+      - run: sudo --preserve-env env "PATH=$PATH" tools/run-steps.sh ${{ matrix.target }}
