@@ -1,8 +1,8 @@
 //! Tests `quorate run`, which runs an application with its sidecar.
 
 use crate::support::{Dev, TIMEOUT, free_address, quorate, text, until};
-use quorate_harness::free_ports;
 use quorate_core::runtime::healthcheck;
+use quorate_harness::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};

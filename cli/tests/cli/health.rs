@@ -1,8 +1,8 @@
 //! The health checks of workers and sidecars.
 
 use crate::support::{Dev, TIMEOUT, poll, quorate, until};
-use quorate_harness::{Server, clean_command, free_ports};
 use quorate_core::runtime::healthcheck;
+use quorate_harness::{Server, clean_command, free_ports};
 use serde_json::json;
 use std::net::SocketAddr;
 

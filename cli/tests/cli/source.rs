@@ -1,8 +1,8 @@
 //! `quorate source` with an application that the test controls.
 
 use crate::support::{Dev, TIMEOUT, free_address, quorate, until};
-use quorate_harness::{Server, clean_command};
 use quorate_core::runtime::healthcheck;
+use quorate_harness::{Server, clean_command};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader, Write as _};

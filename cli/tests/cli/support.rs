@@ -1,7 +1,7 @@
 //! Runs the real binary with a real `quorate dev`.
 
-use quorate_harness::{Server, clean_command, free_ports, temp_dir};
 use quorate_core::runtime::healthcheck;
+use quorate_harness::{Server, clean_command, free_ports, temp_dir};
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -1,8 +1,8 @@
 //! Tests that each command that starts a script names an interpreter that does not exist.
 
 use crate::support::{Dev, TIMEOUT, expect_exit, free_address, poll, text};
-use quorate_harness::Server;
 use quorate_core::runtime::healthcheck;
+use quorate_harness::Server;
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt as _;
 

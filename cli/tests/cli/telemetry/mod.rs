@@ -5,8 +5,8 @@ mod lines;
 mod traces;
 
 use crate::support::{TIMEOUT, free_address, quorate, send, wait_for};
-use quorate_harness::clean_command;
 use quorate_core::runtime::healthcheck;
+use quorate_harness::clean_command;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::Write as _;
