@@ -33,8 +33,15 @@ struct Inner {
     /// The open directory, for syncs.
     handle: File,
     /// The locked file. The kernel unlocks it when the process ends.
-    _lock: File,
+    lock: File,
     closer: Closer,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        // Closing the file is not enough while another thread starts a process, which has a copy of it until its `exec`.
+        let _ = flock(&self.lock, FlockOperation::Unlock);
+    }
 }
 
 impl RealDisk {
@@ -57,7 +64,7 @@ impl RealDisk {
             inner: Arc::new(Inner {
                 dir: dir.to_owned(),
                 handle,
-                _lock: lock,
+                lock,
                 closer: Closer::default(),
             }),
         })
@@ -348,6 +355,15 @@ mod tests {
         assert!(RealDisk::open(&path).is_err(), "a clone still holds it");
         drop(clone);
         assert!(RealDisk::open(&path).is_ok());
+    }
+
+    #[test]
+    fn a_process_that_is_starting_does_not_keep_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(dir.path()).unwrap();
+        let _inherited = disk.inner.lock.try_clone().unwrap();
+        drop(disk);
+        RealDisk::open(dir.path()).unwrap();
     }
 
     /// A power failure could otherwise remove a new data directory with everything in it.

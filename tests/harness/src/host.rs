@@ -1,7 +1,7 @@
 //! Ports and directories for servers that live as long as one run.
 
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{LazyLock, Mutex};
@@ -53,6 +53,13 @@ impl Reserved {
     }
 }
 
+/// The socket does not listen, because a process that another thread is starting would keep it, and block the port, until its `exec`.
+fn try_bind(port: u16) -> io::Result<()> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())
+}
+
 /// Returns `count` different loopback ports that are free. No other call returns them while this process runs, not even in
 /// another process, so they stay free while their servers restart.
 ///
@@ -62,7 +69,7 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     static RESERVED: LazyLock<Mutex<Reserved>> = LazyLock::new(Mutex::default);
     let mut reserved = quorate_core::lock(&RESERVED);
     let found: Vec<u16> = std::iter::from_fn(|| reserved.next_port())
-        .filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+        .filter(|port| try_bind(*port).is_ok())
         .take(count)
         .collect();
     if found.len() < count {
