@@ -55,11 +55,12 @@ test-rust: test-build
 	$(CARGO) test --locked --no-fail-fast
 
 test-build-all:
-	$(TEST_ALL) --no-run
+	$(CARGO) build --locked --workspace --all-features --bins --tests
 
 # This includes each test that is ignored because it needs a program.
 test-rust-all: test-build-all
-	long=$$($(TEST_ALL) --quiet --test benchmarks --test films -- --list | grep -v $(FILM) | $(AS_SKIPS))
+	list() { $(TEST_ALL) --quiet "$$@" --list | $(AS_SKIPS); }
+	long=$$(list --test benchmarks --test films -- --skip $(FILM) && list --tests -- ::soak_)
 	status=0
 	$(TEST_ALL) --tests -- --include-ignored --exact $$long || status=$$?
 	$(TEST_ALL) --doc

@@ -148,8 +148,8 @@ mod tests {
 
     /// Proves that the engine behaves as the closed form predicts, within the noise of a short run.
     #[test]
-    #[cfg_attr(debug_assertions, ignore = "four million calls: make soak runs it")]
-    fn the_tail_at_scale_in_small() {
+    #[ignore = "takes minutes without optimization; `make soak` runs it"]
+    fn soak_the_tail_at_scale_in_small() {
         let results = tail_at_scale(100, 10_000, 1);
         // Each server responds once per request. Too few responses are above the 99th percentile for an exact
         // threshold, so only the load of the last policy is checked.

@@ -180,8 +180,8 @@ async fn inputs_of_jobs_do_not_exhaust_the_memory() {
 }
 
 #[tokio::test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
-async fn queues_keys_batches_and_workers_do_not_exhaust_the_memory() {
+#[ignore = "takes minutes without optimization; `make soak` runs it"]
+async fn soak_queues_keys_batches_and_workers_do_not_exhaust_the_memory() {
     let worker = json!({"worker": "w".repeat(1_000) + "#", "max": 1, "wait_ms": 0});
     for (route, body, key) in [
         ("PUT /v1/queues/q#", json!({}), None),
@@ -194,8 +194,8 @@ async fn queues_keys_batches_and_workers_do_not_exhaust_the_memory() {
 }
 
 #[tokio::test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
-async fn sessions_and_candidates_do_not_exhaust_the_memory() {
+#[ignore = "takes minutes without optimization; `make soak` runs it"]
+async fn soak_sessions_and_candidates_do_not_exhaust_the_memory() {
     let open = json!({"ttl_ms": 60_000});
     let node = small_node("leader-election").await;
     let opened = node.post(1, "/v1/sessions", &open.to_string()).await;

@@ -54,6 +54,8 @@ pub struct Options {
     pub snapshot_after_bytes: u64,
     /// Whether the members change. By default, the seed determines this.
     pub changes_members: Option<bool>,
+    /// Whether the run of a cluster ends at the first broken promise, without its final checks.
+    pub fails_fast: bool,
 }
 
 impl Default for Options {
@@ -64,6 +66,7 @@ impl Default for Options {
             trace: false,
             snapshot_after_bytes: 24 << 10,
             changes_members: None,
+            fails_fast: false,
         }
     }
 }
@@ -253,7 +256,7 @@ struct World<P: Workload> {
 pub(super) fn run<P: Workload>(seed: u64, options: Options) -> Report {
     let mut world = World::<P>::new(seed);
     world.run_events(options);
-    world.finish()
+    world.finish(options)
 }
 
 /// Runs one seed with the log in a database.
@@ -264,7 +267,7 @@ pub(super) fn run_in_store<P: Workload>(seed: u64, options: Options) -> Report {
         changes_members: Some(false),
         ..options
     });
-    world.finish()
+    world.finish(options)
 }
 
 /// Runs one seed and returns the final disk of a node: a snapshot, and the log after it.
@@ -342,9 +345,9 @@ impl<P: Workload> World<P> {
             .lossy_end(options)
             .unwrap_or((options.faulty_ms + options.calm_ms) * MS);
         while let Some(Reverse(Scheduled(at, _, event))) = self.events.pop() {
-            if at > end
-                || (self.winding_down && self.steps.is_multiple_of(512) && self.is_settled())
-            {
+            let is_over = self.steps.is_multiple_of(512)
+                && (self.has_failed(options) || (self.winding_down && self.is_settled()));
+            if at > end || is_over {
                 break;
             }
             self.now = at;
@@ -558,7 +561,7 @@ impl<P: Workload> World<P> {
         self.nodes.get(leader)?.running.as_ref()
     }
 
-    fn finish(mut self) -> Report {
+    fn check_end(&mut self) {
         let now = self.now;
         for sim_actor in &mut self.sim_actors {
             let clock = sim_actor.clock;
@@ -594,15 +597,26 @@ impl<P: Workload> World<P> {
             let what = "the change of the members is not complete after all faults ended";
             ledger.report_violation("P11", what.to_owned());
         }
+        self.ledger = ledger;
+    }
+
+    fn has_failed(&self, options: Options) -> bool {
+        options.fails_fast && !self.ledger.violations().is_empty()
+    }
+
+    fn finish(mut self, options: Options) -> Report {
+        if !self.has_failed(options) {
+            self.check_end();
+        }
         Report {
             seed: self.seed,
             replay: P::REPLAY,
             faults: format!("{:?}", self.drawn),
             trace: self.trace,
             steps: self.steps,
-            summary: ledger.summary(),
+            summary: self.ledger.summary(),
             counts: self.counts,
-            violations: ledger.violations(),
+            violations: self.ledger.violations(),
         }
     }
 }

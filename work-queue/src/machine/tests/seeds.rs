@@ -15,7 +15,10 @@ const SEEDS_PATH: &str = "work-queue/src/machine/tests/seeds.txt";
 const CASES_MAX: u64 = 20_000;
 
 fn stored_seed(bug: &str) -> Option<u64> {
-    let mut lines = include_str!("seeds.txt").lines();
+    // The file is not compiled in, so that a new seed needs no new build.
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/machine/tests/seeds.txt");
+    let text = std::fs::read_to_string(path).unwrap();
+    let mut lines = text.lines();
     lines.find_map(|line| line.strip_prefix(bug)?.strip_prefix(' ')?.parse().ok())
 }
 

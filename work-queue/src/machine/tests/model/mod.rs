@@ -43,6 +43,7 @@ proptest! {
 fn each_planted_bug_of_the_machine_is_found() {
     use super::super::planted::Bug;
     use super::seeds::assert_detected;
+    use steps::Step;
     let of_pipelines = [
         Bug::ItemLostAfterRetry,
         Bug::RouteIgnored,
@@ -52,16 +53,25 @@ fn each_planted_bug_of_the_machine_is_found() {
         Bug::ReduceOutOfOrder,
     ];
     let cases = prop::collection::vec(step(), 100..120);
+    // Random steps rarely give one lease two checkpoints.
+    let with_checkpoints = (&cases).prop_map(|steps| {
+        let pair = |(at, step)| [step, Step::Checkpoint(at, 2), Step::Checkpoint(at, 1)];
+        Vec::from_iter(steps.into_iter().enumerate().flat_map(pair))
+    });
+    let check = |steps: Vec<Step>| {
+        let mut pair = Pair::new();
+        for step in &steps {
+            pair.step(step);
+        }
+    };
     for bug in Bug::ALL {
-        if of_pipelines.contains(bug) {
-            assert_detected(bug, &pipelines::case(), pipelines::check);
-        } else if *bug != Bug::ExpiryTooEarly {
-            assert_detected(bug, &cases, |steps: Vec<steps::Step>| {
-                let mut pair = Pair::new();
-                for step in &steps {
-                    pair.step(step);
-                }
-            });
+        match bug {
+            Bug::ExpiryTooEarly => {}
+            Bug::CheckpointGoesBack => assert_detected(bug, &with_checkpoints, check),
+            _ if of_pipelines.contains(bug) => {
+                assert_detected(bug, &pipelines::case(), pipelines::check)
+            }
+            _ => assert_detected(bug, &cases, check),
         }
     }
 }
