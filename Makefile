@@ -74,11 +74,12 @@ demo-ladder: ## the same with three renditions in HLS, a target for their qualit
 	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+--drop all -- "$$INPUT"}
 
 demo-kubernetes: e2e-images ## transcode a film with the Helm chart on a test cluster while a node loses power; REGISTRY=… uses the current context of kubectl
+	[ -n "$${REGISTRY:-}" ] || { tests/kube/cluster check && tests/kube/cluster install; }
 	examples/transcode/kubernetes/demo.py $${REGISTRY:+--registry "$$REGISTRY"}
 
 kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes through upgrades, lost nodes and lost volumes; needs root and cgroup v1
 	tests/kube/cluster check
-	tools/install-venv.sh $(TARGET)/moto tests/s3/requirements.txt
+	tools/setup.sh full
 	tests/upgrade/build-commit.sh 2ca280bf $(TARGET)/upgrade --server
 	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/moto/bin/moto_server
 

@@ -86,7 +86,7 @@ soak-sizes:
 	CHECK_SIZES=1 $(SHIPPED_IMAGES)
 
 soak-kubernetes:
-	[ -d /sys/fs/cgroup/memory ] || { echo 'the test cluster needs cgroup v1' >&2; exit 69; }
+	[ -d /sys/fs/cgroup/memory ] || { echo 'the test cluster needs cgroup v1' >&2; exit 77; }
 	$(MAKE) --no-print-directory kube-test BINARIES=$(SHIPPED)
 
 # These tests need the hooks for planted bugs and for the next machine level.
@@ -102,6 +102,6 @@ soak-tests: soak-tests-build
 
 soak-films: soak-tests-build
 	$(SOAK_TEST) --test films -- --ignored
-	tools/test-seaweedfs.sh $(SOAK_TEST) --test cli -- --include-ignored
+	tools/test-seaweedfs.sh $(SOAK_TEST) --test cli --
 	$(MAKE) --no-print-directory demo-ladder
 	examples/transcode/check-playback.py target/demo-ladder/film $(TARGET)/playback

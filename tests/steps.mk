@@ -1,8 +1,9 @@
 # The steps of `make check`, `make test` and `make test-full`. Each can run alone, as in `make test-python`.
-# They run one after the other, so that no test with a real clock runs next to a compiler. A step that cannot run on this host exits with 69.
+# They run one after the other, so that no test with a real clock runs next to a compiler.
+# A step exits with 69 if a program is missing, and with 77 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-fuzz test-python test-chart test-archives compat-programs compat-rust deny e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-python test-chart test-archives compat-programs compat-rust deny e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
 FULL_STEPS := test-long test-simulations test-chaos test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
@@ -19,10 +20,14 @@ $(STATIC_STEPS): export CARGO_BUILD_TARGET := $(HOST)
 # The same commit gets the same verdict. `make soak` explores other cases.
 $(STEPS): export PROPTEST_RNG_SEED ?= 1
 
+# libtest has no time limit. With this one for each of its programs, a test that hangs fails the step.
+test-rust test-rust-all test-long: export CARGO_TARGET_$(shell tr a-z- A-Z_ <<< $(HOST))_RUNNER := timeout --foreground --verbose 20m
+
 TEST_ALL := $(CARGO) test --locked --workspace --all-features --no-fail-fast
 # CI transcodes the first of these films, `make test-full` the others, and `make soak` all that exist.
 FILM := the_test_film_keeps
 MORE_FILMS := h264_with_b_frames_sound a_film_joined_wrongly
+CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
 NEEDS_PYTHON := command -v python3 > /dev/null || { echo 'Python is missing' >&2; exit 69; }
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 69; }
@@ -60,11 +65,16 @@ test-build-all:
 # This includes each test that is ignored because it needs a program.
 test-rust-all: test-build-all
 	list() { $(TEST_ALL) --quiet "$$@" --list | $(AS_SKIPS); }
-	long=$$(list --test benchmarks --test films -- --skip $(FILM) && list --tests -- ::soak_)
+	long=$$(list --test benchmarks --test films -- --skip $(FILM) && list --tests -- ::soak_ $(CGROUP_TEST))
 	status=0
 	$(TEST_ALL) --tests -- --include-ignored --exact $$long || status=$$?
 	$(TEST_ALL) --doc
 	exit $$status
+
+test-cgroup: test-build-all
+	group=$$(awk '$$3 == "cgroup2" { print $$2; exit }' /proc/mounts)$$(sed -n 's/^0:://p' /proc/self/cgroup)
+	[ -w "$$group/cgroup.procs" ] || { echo 'there is no writable cgroup v2' >&2; exit 77; }
+	$(TEST_ALL) --quiet --test integration -- --ignored $(CGROUP_TEST)
 
 test-long: test-build-all
 	$(TEST_ALL) --test benchmarks -- --include-ignored
@@ -133,7 +143,7 @@ e2e-containers: e2e-images
 	$(BIN)/e2e
 
 e2e-kubernetes: e2e-images
-	tests/kube/cluster check || exit 69
+	tests/kube/cluster check || exit 77
 	tests/kube/test_cluster.py --short
 
 e2e-metrics: e2e-images

@@ -3,11 +3,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
-# A copy below target/tools comes first, because that in PATH may have the wrong version.
-[ ! -x "$target/tools/$1/bin/$1" ] && command -v "$1" && exit
-for dir in "$target/tools/$1/bin" /usr/sbin /usr/lib/postgresql/*/bin /usr/pgsql-*/bin target/packages/*/usr/{bin,sbin} \
-    "${KUBE_TOOLS:-target/kube/tools}/bin"; do
-    [ -x "$dir/$1" ] && echo "$(cd "$dir" && pwd)/$1" && exit
-done
+try() { for dir; do [ ! -x "$dir/$name" ] || { echo "$(cd "$dir" && pwd)/$name"; exit; }; done; }
+name=$1
+# The copies below target come first, because that in PATH may have the wrong version.
+try "$target/tools/$name/bin"
+case $name in helm | kube* | etcd) try "${KUBE_TOOLS:-target/kube/tools}/bin" ;; esac
+command -v "$name" && exit
+try /usr/sbin /usr/lib/postgresql/*/bin /usr/pgsql-*/bin target/packages/*/usr/{bin,sbin}
 echo "$1 is missing; run make setup" >&2
 exit 69

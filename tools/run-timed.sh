@@ -6,6 +6,8 @@ status=$?
 case $status in
     0) result=passed ;;
     69) result=skipped ;;
+    # No installation can give the kernel a feature, so this is no failure in CI either.
+    77) result=skipped status=0 ;;
     *) result=failed ;;
 esac
 echo "== $1: $result in $times"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh [full]: installs the programs that CI needs, unless they are there. `full` adds those of `make test-full`.
+# setup.sh [full]: installs the programs that CI needs, unless they are there. `full` adds those of `make test-full` and `make soak`.
 # It continues after a failure. At the end, it names what is missing and exits with 69.
 set -uo pipefail
 [[ $* == '' || $* == full ]] || { echo "usage: ${0##*/} [full]" >&2; exit 2; }
@@ -33,6 +33,8 @@ need docker-compose tools/install-compose.sh
 
 if [ "$*" = full ]; then
     need Chromium tools/install-debian.sh chromedriver chromium chromium-driver fonts-liberation
+    need SeaweedFS tools/install-conda.sh weed seaweedfs=4.18
+    ! tests/kube/cluster check 2> /dev/null || need 'the packages of the test cluster' tests/kube/cluster install
     need schemathesis tools/install-venv.sh "$target/schemathesis" tests/openapi/requirements.txt
     need Prometheus tools/unpack-debian-program.sh prometheus prometheus
     need 'the Python packages for the metrics' tools/install-venv.sh "$target/observability/venv" tests/observability/requirements.txt

@@ -11,6 +11,7 @@ permissions:
 env:
   ADVISORIES: required
   CARGO_INCREMENTAL: "0"
+  STRICT: "1"
   # The lints and the guard of the Rust API depend on the version.
   RUSTUP_TOOLCHAIN: 1.95.0
 

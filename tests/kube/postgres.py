@@ -44,7 +44,7 @@ def create_certificate(folder):
 @contextmanager
 def database():
     """Runs PostgreSQL, which admits the ordinary role `app` only with TLS and its password. Yields its authority."""
-    programs = Path(run(ROOT / "tools/install-postgres.sh").strip())
+    programs = Path(run(ROOT / "tools/find-program.sh", "initdb").strip()).resolve().parent
     with tempfile.TemporaryDirectory() as name:
         data = Path(name)
         # PostgreSQL refuses to run as root.

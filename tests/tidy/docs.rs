@@ -88,6 +88,9 @@ fn alternatives(path: &str) -> Vec<String> {
 fn every_file_that_a_page_names_exists() {
     let files = super::files("");
     let exists = |name: &str| {
+        if std::path::Path::new(super::ROOT).join(name).is_file() {
+            return true;
+        }
         let name = format!("/{}", name.trim_matches('/'));
         let mut paths = files.iter().map(|path| format!("/{path}"));
         paths.any(|path| path.ends_with(&name) || path.contains(&format!("{name}/")))

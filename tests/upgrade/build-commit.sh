@@ -31,6 +31,8 @@ if [ -n "$clients" ]; then
     cp "$here/load.rs" "$bin.new"
     packages+=(--package quickstart) programs+=(load quickstart)
 fi
+# These commits run protoc, and only that of the crate protobuf-build is sure to have the right version.
+unset PROTOC
 (cd "$source" && CARGO_INCREMENTAL=0 "${CARGO:-cargo}" build --locked --keep-going --target-dir "$dir/build" "${packages[@]}" "${programs[@]/#/--bin=}")
 
 for program in "${programs[@]}"; do

@@ -32,7 +32,9 @@ class Cluster:
         for node in self.nodes:
             node.launch(quorate)
         self.wait_until_ready()
-        self.first_level = self.level()
+        # A new cluster activates its highest level just after it becomes ready.
+        self.first_level = self.highest_level()
+        until("the first level is active", lambda: self.level() == self.first_level)
 
     def describe(self) -> Any:
         return self.nodes[0].api("GET /v1/cluster")
@@ -55,9 +57,11 @@ class Cluster:
         # The node takes a snapshot, and has then applied the activation.
         assert send(node.address, "POST /v1/cluster/snapshot")[0] == 200
         node.stop()
+        logged = len(node.log.read_text())
         node.launch(old)
         assert node.process.wait(TIMEOUT) != 0
-        assert "newer" in node.log.read_text().splitlines()[-1], node.log.read_text()[-2000:]
+        log = node.log.read_text()[logged:]
+        assert any("ERROR" in line and "newer" in line for line in log.splitlines()), log
         node.launch(present, env)
         self.wait_until_ready()
 

@@ -3,45 +3,17 @@
 
 use quorate_leader_election::Election;
 use quorate_processes::Cluster;
-use quorate_processes::load::{Load, Outcome};
+use quorate_processes::load::Load;
 use quorate_work_queue::Queue;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Maximum number of rounds. On a busy host, an election can take too long, and then another round is started.
-const ROUNDS: u64 = 3;
-
 #[tokio::test(flavor = "multi_thread")]
 async fn no_operation_fails_while_each_node_is_restarted_in_turn() {
     let mut cluster = Cluster::start("work-queue", 3).await.unwrap();
-    let mut told = Vec::new();
-    for round in 0..ROUNDS {
-        let (outcome, stops) = round_of_restarts(&mut cluster, 5 + round).await;
-        let logs: Vec<_> = cluster
-            .ids()
-            .iter()
-            .map(|id| cluster.log_tail(*id))
-            .collect();
-        told.push(format!(
-            "{outcome}; the last failure: {}; stops in ms: {stops:?}\n{}",
-            outcome.failure,
-            logs.join("\n")
-        ));
-        // A job must never be lost or completed twice.
-        assert!(outcome.is_good(), "{}", told.join("\n"));
-        if outcome.failed + outcome.failed_leases == 0 {
-            println!("{outcome}; stops in ms: {stops:?}; rounds: {}", round + 1);
-            return;
-        }
-    }
-    panic!("operations failed in every round:\n{}", told.join("\n"));
-}
-
-/// Stops and starts each node twice under load. Returns the result of the load, and the duration of each stop in ms.
-async fn round_of_restarts(cluster: &mut Cluster, seed: u64) -> (Outcome, Vec<u128>) {
     let queue = Queue::connect(&cluster.urls().join(",")).unwrap();
-    let load = Load::start(queue, seed).unwrap();
+    let load = Load::start(queue, 5).unwrap();
     tokio::time::sleep(Duration::from_millis(500)).await;
     let mut stops = Vec::new();
     for _ in 0..2 {
@@ -53,7 +25,14 @@ async fn round_of_restarts(cluster: &mut Cluster, seed: u64) -> (Outcome, Vec<u1
             cluster.wait_ready(PATIENCE).await.unwrap();
         }
     }
-    (load.finish(PATIENCE, 6).await.unwrap(), stops)
+    let outcome = load.finish(PATIENCE, 6).await.unwrap();
+    let logs = Vec::from_iter(cluster.ids().iter().map(|id| cluster.log_tail(*id)));
+    assert!(
+        outcome.is_good() && outcome.failed + outcome.failed_leases == 0,
+        "{outcome}; the last failure: {}; stops in ms: {stops:?}\n{}",
+        outcome.failure,
+        logs.join("\n")
+    );
 }
 
 /// Posts a number to each node, which needs the next machine level. Returns the statuses and responses.
