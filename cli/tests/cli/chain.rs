@@ -63,7 +63,10 @@ fn the_application_starts_after_its_sidecar_and_its_exit_code_is_returned() {
     assert!(!dev.path("variables").exists());
 
     let output = run(&dev, script)
-        .env("QUORATE_BLOBS", "file:///x")
+        .env(
+            "QUORATE_BLOBS",
+            format!("file://{}", dev.path("blobs").display()),
+        )
         .output()
         .unwrap();
     assert_eq!(output.status.code(), Some(7), "{}", text(&output.stderr));

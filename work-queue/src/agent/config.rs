@@ -84,7 +84,10 @@ impl Config {
             slots: 1,
             provides: crate::Resources::new(),
             lease: None,
-            work_dir: std::env::temp_dir().join("quorate-work"),
+            work_dir: super::workdir::default_path(
+                &std::env::temp_dir(),
+                rustix::process::geteuid().as_raw(),
+            ),
             env: Vec::new(),
             user: None,
             blobs: None,

@@ -12,6 +12,7 @@ use rustix::process::{Gid, Uid};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "agent-";
@@ -25,6 +26,15 @@ pub(crate) const MANIFEST: &str = "manifest.jsonl";
 pub(crate) const OUTPUT: &str = "output";
 pub(crate) const PROGRESS: &str = "progress";
 pub(crate) const ROUTE: &str = "route";
+
+/// Returns the default parent of the directories of a user's agents. The usual name belongs to the first user who has run one.
+pub(super) fn default_path(temp_dir: &Path, uid: u32) -> PathBuf {
+    let usual = temp_dir.join("quorate-work");
+    match usual.metadata() {
+        Ok(found) if found.uid() != uid => temp_dir.join(format!("quorate-work-{uid}")),
+        _ => usual,
+    }
+}
 
 /// The directory of one agent. Dropping it removes the directory.
 #[derive(Debug)]
@@ -258,11 +268,20 @@ mod tests {
     }
 
     #[test]
+    fn a_second_user_has_another_default_directory() {
+        let temp = tempfile::tempdir().unwrap();
+        let own = rustix::process::geteuid().as_raw();
+        let usual = default_path(temp.path(), own);
+        assert_eq!(usual, temp.path().join("quorate-work"));
+        AgentDir::create(&usual, None).unwrap();
+        assert_eq!(default_path(temp.path(), own), usual);
+        let other = temp.path().join(format!("quorate-work-{}", own + 1));
+        assert_eq!(default_path(temp.path(), own + 1), other);
+    }
+
+    #[test]
     fn an_unsafe_directory_is_rejected_with_the_remedy() {
-        use crate::agent::{Config, JobExecutor};
         use std::os::unix::fs::PermissionsExt as _;
-        let default = Config::new("q", JobExecutor::Command(Vec::new())).work_dir;
-        assert_eq!(default, std::env::temp_dir().join("quorate-work"));
         let base = tempfile::tempdir().unwrap();
         std::fs::set_permissions(&base, std::fs::Permissions::from_mode(0o777)).unwrap();
         let error = AgentDir::create(base.path(), None).unwrap_err();
