@@ -69,7 +69,7 @@ fn each_planted_bug_of_the_machine_is_found() {
             Bug::ExpiryTooEarly => {}
             Bug::CheckpointGoesBack => assert_detected(bug, &with_checkpoints, check),
             _ if of_pipelines.contains(bug) => {
-                assert_detected(bug, &pipelines::case(), pipelines::check)
+                assert_detected(bug, &pipelines::case(), pipelines::check);
             }
             _ => assert_detected(bug, &cases, check),
         }
