@@ -43,6 +43,15 @@ fn value(shard: usize) -> u64 {
     13_u64.pow(u32::try_from(shard).unwrap())
 }
 
+/// The leaves of all requests keep their ports, which takes more than the usual 1,024 open files.
+#[cfg(unix)]
+fn allow_open_files() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = quorate_core::system::open_files_max(limit.maximum);
+    setrlimit(Resource::Nofile, limit).unwrap();
+}
+
 /// Starts a server with a path of its own. Another test may have used the port before and may still send requests to
 /// it.
 async fn listen(script: &Arc<Script>, shard: usize, replica: u8) -> String {
@@ -344,6 +353,8 @@ fn enough(plan: &Plan, has: impl Fn(usize) -> bool) -> bool {
 /// complete answer has every shard. No replica is called twice, and no calls are left at the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promises_hold_over_faulty_sockets() {
+    #[cfg(unix)]
+    allow_open_files();
     let mut runner = TestRunner::default();
     let strategy = scenario();
     let mut scenarios = (0..REQUESTS)
