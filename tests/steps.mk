@@ -21,9 +21,8 @@ $(STATIC_STEPS): export CARGO_BUILD_TARGET := $(HOST)
 $(STEPS): export PROPTEST_RNG_SEED ?= 1
 
 # libtest has no time limit. With this one for each of its programs, a test that hangs fails the step.
-test-rust test-rust-all test-long: export CARGO_TARGET_$(shell tr a-z- A-Z_ <<< $(HOST))_RUNNER := timeout --foreground --verbose 20m
-
-TEST_ALL := $(CARGO) test --locked --workspace --all-features --no-fail-fast
+TEST := $(CARGO) test --locked --no-fail-fast --config 'target.$(HOST).runner="timeout --foreground --verbose 20m"'
+TEST_ALL := $(TEST) --workspace --all-features
 # CI transcodes the first of these films, `make test-full` the others, and `make soak` all that exist.
 FILM := the_test_film_keeps
 MORE_FILMS := h264_with_b_frames_sound a_film_joined_wrongly
@@ -57,7 +56,7 @@ test-build:
 	$(CARGO) test --locked --no-run
 
 test-rust: test-build
-	$(CARGO) test --locked --no-fail-fast
+	$(TEST)
 
 test-build-all:
 	$(CARGO) build --locked --workspace --all-features --bins --tests
