@@ -92,9 +92,10 @@ check: ## check the format, the docs, the lints and the types, the cheapest firs
 
 lint: check
 
-test: ## run the tests that need only Rust: units, models, sockets, killed processes, simulations; ALL=1 adds all features and real servers
+test: ## run the tests that need only Rust: units, models, sockets, killed processes, simulations; ALL=1 adds all features and real servers, and ALSO="lint deny" further targets
 	@trap 'echo "The other tests: $(if $(ALL),,make setup && make test ALL=1; )make test-full"' EXIT
 	$(RUN_STEPS) $(if $(ALL),$(ALL_STEPS),test-rust)
+	$(if $(ALSO),$(MAKE) --no-print-directory $(ALSO))
 
 test-full: ## run what `make test ALL=1` leaves out: more seeds and faults, the benchmarks, a browser, all containers, Kubernetes
 	@tools/setup.sh full || true
