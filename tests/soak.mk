@@ -86,7 +86,7 @@ soak-sizes:
 	CHECK_SIZES=1 $(SHIPPED_IMAGES)
 
 soak-kubernetes:
-	[ -d /sys/fs/cgroup/memory ] || { echo 'the test cluster needs cgroup v1' >&2; exit 77; }
+	[ -d /sys/fs/cgroup/memory ] || { echo 'the test cluster needs cgroup v1' >&2; exit 117; }
 	$(MAKE) --no-print-directory kube-test BINARIES=$(SHIPPED)
 
 # These tests need the hooks for planted bugs and for the next machine level.

@@ -1,6 +1,6 @@
 # The steps of `make check`, `make test` and `make test-full`. Each can run alone, as in `make test-python`.
 # They run one after the other, so that no test with a real clock runs next to a compiler.
-# A step exits with 69 if a program is missing, and with 77 if the kernel lacks a feature.
+# A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
 ALL_STEPS := test-rust-all test-cgroup test-fuzz test-python test-chart test-archives compat-programs compat-rust deny e2e-cluster
@@ -28,8 +28,8 @@ FILM := the_test_film_keeps
 MORE_FILMS := h264_with_b_frames_sound a_film_joined_wrongly
 CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
-NEEDS_PYTHON := command -v python3 > /dev/null || { echo 'Python is missing' >&2; exit 69; }
-NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 69; }
+NEEDS_PYTHON := command -v python3 > /dev/null || { echo 'Python is missing' >&2; exit 116; }
+NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }
 BUILD_TEST_IMAGES = FOR_TESTS=1 BINARIES=$(or $(BINARIES),$(BIN)) SBOM=$(BIN)/sbom OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
 
 check-format:
@@ -72,7 +72,7 @@ test-rust-all: test-build-all
 
 test-cgroup: test-build-all
 	group=$$(awk '$$3 == "cgroup2" { print $$2; exit }' /proc/mounts)$$(sed -n 's/^0:://p' /proc/self/cgroup)
-	[ -w "$$group/cgroup.procs" ] || { echo 'there is no writable cgroup v2' >&2; exit 77; }
+	[ -w "$$group/cgroup.procs" ] || { echo 'there is no writable cgroup v2' >&2; exit 117; }
 	$(TEST_ALL) --quiet --test integration -- --ignored $(CGROUP_TEST)
 
 test-long: test-build-all
@@ -142,7 +142,7 @@ e2e-containers: e2e-images
 	$(BIN)/e2e
 
 e2e-kubernetes: e2e-images
-	tests/kube/cluster check || exit 77
+	tests/kube/cluster check || exit 117
 	tests/kube/test_cluster.py --short
 
 e2e-metrics: e2e-images

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # check-compat-rust.sh: documents the workspace with each warning as an error, and fails if a public item breaks a user of the release.
 # check-compat-rust.sh --record: makes the workspace in the current directory the release.
-# Exits with 69 without Python, or with an unknown version of rustdoc. See tests/compat/README.md.
+# Exits with 116 without Python, or with an unknown version of rustdoc. See tests/compat/README.md.
 set -euo pipefail
 
 # Cargo runs this script as its rustdoc. Only rustdoc gets to use unstable options, so that nothing is compiled again.
@@ -24,7 +24,7 @@ root=${script%/*/*}
 [ "${1:-}" = --record ] || cd "$root"
 if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
     echo 'Python 3.11 or newer is missing; run make setup' >&2
-    exit 69
+    exit 116
 fi
 
 documents=$(mktemp -d)

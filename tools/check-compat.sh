@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # check-compat.sh QUORATE: fails if this binary, the programs beside it, the .proto files or the Python package break a user of the release.
 # check-compat.sh QUORATE --record SOURCE: makes this binary and its source tree the release.
-# Exits with 69 if a program is missing. See tests/compat/README.md.
+# Exits with 116 if a program is missing. See tests/compat/README.md.
 set -euo pipefail
 [ $# != 0 ] || { echo "usage: ${0##*/} QUORATE [--record SOURCE]" >&2; exit 2; }
 root=$(realpath "$(dirname "$0")/..")

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # check-metrics.sh QUORATE DIR [pictures | screenshots | TEST…]: tests the metrics, dashboards, alerts and KEDA scaler of this binary. DIR has the
 # Python environment. `pictures` and `screenshots` create those of the docs instead.
-# Exits with 69 unless `make setup FULL=1` has installed its programs.
+# Exits with 116 unless `make setup FULL=1` has installed its programs.
 set -euo pipefail
 export QUORATE=$(realpath "$1")
 dir=$(realpath -m "$2")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # check-openapi.sh QUORATE VENV: compares the responses of this binary with its OpenAPI documents. VENV has schemathesis.
-# Exits with 69 unless `make setup FULL=1` has installed its programs.
+# Exits with 116 unless `make setup FULL=1` has installed its programs.
 set -euo pipefail
 quorate=$1 venv=$2
 cd "$(dirname "$0")/../tests/openapi"

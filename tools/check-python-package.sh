@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # check-python-package.sh QUORATE VENV [TEST...]: builds the Python package into VENV, and tests it with this binary.
-# Exits with 69 if a program is missing.
+# Exits with 116 if a program is missing.
 set -euo pipefail
 quorate=$(realpath "$1") venv=$(realpath --canonicalize-missing "$2")
 shift 2

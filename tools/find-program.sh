@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# find-program.sh NAME: prints the path of a program in PATH, or in a place where `make setup` puts it. Exits with 69 if it is missing.
+# find-program.sh NAME: prints the path of a program in PATH, or in a place where `make setup` puts it. Exits with 116 if it is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
@@ -11,4 +11,4 @@ case $name in helm | kube* | etcd) try "${KUBE_TOOLS:-target/kube/tools}/bin" ;;
 command -v "$name" && exit
 try /usr/sbin /usr/lib/postgresql/*/bin /usr/pgsql-*/bin target/packages/*/usr/{bin,sbin}
 echo "$1 is missing; run make setup" >&2
-exit 69
+exit 116

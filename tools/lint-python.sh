@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # lint-python.sh [--install]: checks the Python package and the scripts of this repository with ruff, and all but their tests with mypy.
-# --install only installs these tools below target. The tests of Python share them. Exits with 69 if they cannot be installed.
+# --install only installs these tools below target. The tests of Python share them. Exits with 116 if they cannot be installed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/python
 
-python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null || { echo 'install Python 3.11 or newer, with venv' >&2; exit 69; }
+python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null || { echo 'install Python 3.11 or newer, with venv' >&2; exit 116; }
 tools/install-venv.sh "$venv" clients/python/tests/requirements.txt tests/compat/requirements.txt
 [ "${1:-}" != --install ] || exit 0
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # run-s3-server.sh: runs the S3 server of the tests, tests/s3/server.py.
-# Exits with 69 if a program is missing.
+# Exits with 116 if a program is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/moto

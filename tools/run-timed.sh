@@ -3,11 +3,12 @@
 TIMEFORMAT='%0R s; CPU: %0U s user, %0S s system'
 { times=$({ time bash -euo pipefail -c "$2" >&3 2>&4 3>&- 4>&-; } 2>&1); } 3>&1 4>&2
 status=$?
+# No program under test uses these two codes. The usual 69 is a failure, because quorate exits with it if a server is unavailable.
 case $status in
     0) result=passed ;;
-    69) result=skipped ;;
+    116) result=skipped ;;
     # No installation can give the kernel a feature, so this is no failure in CI either.
-    77) result=skipped status=0 ;;
+    117) result=skipped status=0 ;;
     *) result=failed ;;
 esac
 echo "== $1: $result in $times"

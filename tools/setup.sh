@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # setup.sh [full]: installs the programs that CI needs, unless they are there. `full` adds those of `make test-full` and `make soak`.
-# It continues after a failure. At the end, it names what is missing and exits with 69.
+# It continues after a failure. At the end, it names what is missing and exits with 116.
 set -uo pipefail
 [[ $* == '' || $* == full ]] || { echo "usage: ${0##*/} [full]" >&2; exit 2; }
 cd "$(dirname "$0")/.." || exit
@@ -40,4 +40,4 @@ if [ "$*" = full ]; then
     need 'the Python packages for the metrics' tools/install-venv.sh "$target/observability/venv" tests/observability/requirements.txt
 fi
 
-[ -z "$missing" ] || { echo "still missing: $missing" >&2; exit 69; }
+[ -z "$missing" ] || { echo "still missing: $missing" >&2; exit 116; }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # with-postgres.sh COMMAND...: runs a command with a private PostgreSQL server, whose URL replaces the first argument that is {}.
 # The server syncs each commit, and listens only on a Unix socket in its own directory. Both are removed when the command ends.
-# The exit code is that of the command, or 69 if PostgreSQL is missing, or 1 if it does not start.
+# The exit code is that of the command, or 116 if PostgreSQL is missing, or 1 if it does not start.
 set -euo pipefail
 initdb=$("$(dirname "$0")/find-program.sh" initdb)
 programs=$(dirname "$(readlink -f "$initdb")")

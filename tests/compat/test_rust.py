@@ -128,7 +128,7 @@ class Items(unittest.TestCase):
 
     def test_an_unknown_format_is_reported(self):
         said = io.StringIO()
-        with tempfile.NamedTemporaryFile("w") as file, redirect_stderr(said), self.assertRaisesRegex(SystemExit, "69"):
+        with tempfile.NamedTemporaryFile("w") as file, redirect_stderr(said), self.assertRaisesRegex(SystemExit, "116"):
             print('{"format_version": 999}', file=file, flush=True)
             Crate.load(Path(file.name), {})
         self.assertIn("JSON format 999", said.getvalue())

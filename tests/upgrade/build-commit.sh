@@ -16,7 +16,7 @@ if [ -x "$bin/${programs[0]}" ] && { [ -z "$clients" ] || cmp --silent "$here/lo
 fi
 if ! git -C "$here" cat-file -e "$commit^{commit}" 2> /dev/null; then
     echo "commit $commit is not in the history of this clone; run: git fetch --unshallow" >&2
-    exit 69
+    exit 116
 fi
 
 rm -rf "$source" "$bin" "$bin.new"

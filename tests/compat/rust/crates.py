@@ -12,7 +12,7 @@ from .features import Features, Gate, gate_of
 # The format of Rust 1.95. Add another one as soon as the tests in tests/compat pass with it.
 FORMATS = {57}
 # The exit code if the guard cannot run.
-UNKNOWN_FORMAT = 69
+UNKNOWN_FORMAT = 116
 # These belong to the test hook `planted-bugs`, although they exist without the feature.
 TEST_HOOK_PATHS = {"quorate_core::planted", "quorate_core::planted_bugs"}
 
