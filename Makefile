@@ -84,7 +84,7 @@ kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes thr
 	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/moto/bin/moto_server
 
 setup: ## install the servers and tools that `make test ALL=1` needs; FULL=1 adds those of `make test-full`
-	tools/setup.sh $(if $(FULL),full)
+	tools/setup.sh $(if $(filter-out 0,$(FULL)),full)
 
 check: ## check the format, the docs, the lints and the types, the cheapest first; installs its linters
 	@$(RUN_STEPS) $(QUICK_CHECKS)
@@ -93,8 +93,8 @@ check: ## check the format, the docs, the lints and the types, the cheapest firs
 lint: check
 
 test: ## run the tests that need only Rust: units, models, sockets, killed processes, simulations; ALL=1 adds all features and real servers, and ALSO="lint deny" further targets
-	@trap 'echo "The other tests: $(if $(ALL),,make setup && make test ALL=1; )make test-full"' EXIT
-	$(RUN_STEPS) $(if $(ALL),$(ALL_STEPS),test-rust)
+	@trap 'echo "The other tests: $(if $(filter-out 0,$(ALL)),,make setup && make test ALL=1; )make test-full"' EXIT
+	$(RUN_STEPS) $(if $(filter-out 0,$(ALL)),$(ALL_STEPS),test-rust)
 	$(if $(ALSO),$(MAKE) --no-print-directory $(ALSO))
 
 test-full: ## run what `make test ALL=1` leaves out: more seeds and faults, the benchmarks, a browser, all containers, Kubernetes

@@ -8,7 +8,7 @@ ${MAKE:-make} --no-print-directory --silent --jobs=1 --keep-going "$@" 2>&1 | te
 status=$?
 
 echo
-awk -v steps="$*" -v status=$status -v strict="${STRICT:-}" '
+awk -v steps="$*" -v status=$status -v strict="${STRICT:-0}" '
     /^test .* \.\.\. FAILED/ { print }
     /^test .* \.\.\. ignored, / { sub(/.* \.\.\. ignored, /, ""); reasons[$0]++ }
     /^test result:/ { passed += $4; failed += $6; ignored += $8 }
@@ -18,5 +18,5 @@ awk -v steps="$*" -v status=$status -v strict="${STRICT:-}" '
             if (!(names[i] ":" in seen)) print "== " names[i] ": skipped, because it needs one of the steps above"
         for (reason in reasons) printf "%4d ignored: %s\n", reasons[reason], reason
         if (passed + failed) printf "%d passed, %d failed, %d ignored\n", passed, failed, ignored
-        exit status && (strict || results["failed"] || !results["skipped"])
+        exit status && (strict != "0" || results["failed"] || !results["skipped"])
     }' "$log"
