@@ -73,13 +73,17 @@ demo-ladder: ## the same with three renditions in HLS, a target for their qualit
 	exec $(TARGET)/debug/transcode demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
 	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+--drop all -- "$$INPUT"}
 
+# Unlike a test, a demo installs what it lacks.
+demo-kubernetes: NEEDS_EXAMPLES :=
 demo-kubernetes: e2e-images ## transcode a film with the Helm chart on a test cluster while a node loses power; REGISTRY=… uses the current context of kubectl
 	[ -n "$${REGISTRY:-}" ] || { tests/kube/cluster check && tests/kube/cluster install; }
 	examples/transcode/kubernetes/demo.py $${REGISTRY:+--registry "$$REGISTRY"}
 
-kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes through upgrades, lost nodes and lost volumes; needs root and cgroup v1
+kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes through upgrades, lost nodes and lost volumes; needs root, cgroup v1 and `make setup FULL=1`
 	tests/kube/cluster check
-	tools/setup.sh full
+	$(NEEDS_CLUSTER)
+	$(call NEEDS,initdb)
+	tools/find-venv.sh $(TARGET)/moto tests/s3/requirements.txt
 	tests/upgrade/build-commit.sh 2ca280bf $(TARGET)/upgrade --server
 	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/moto/bin/moto_server
 
@@ -104,6 +108,7 @@ test-full: ## run what `make test ALL=1` leaves out: more seeds and faults, the 
 compat: compat-rust compat-programs ## check that all that the released versions offer still exists: Rust items, routes, methods, flags, settings, metrics, Python names, chart values
 
 upgrade-test: test-build-all ## build the released versions, and upgrade their clusters under load, roll back, activate, and run their clients; needs the git history
+	$(call NEEDS,python3 initdb)
 	tests/upgrade/run.py $(BIN)/quorate
 
 deep-test: ## keep 1 GiB of jobs on nodes with 256 MiB, kill them and replace one; BINARIES=DIR uses existing programs
@@ -118,6 +123,7 @@ fuzz: test-build-all ## pass changed inputs to each parser of outside bytes; SEC
 	$(BIN)/fuzz --seconds $(or $(SECONDS),10)
 
 fuzz-coverage: ## the same under cargo-fuzz, which follows the coverage; SECONDS=120 for each parser, TARGETS="a b" selects some
+	tools/install-cargo-tool.sh cargo-fuzz $(TOOLS)/cargo-fuzz
 	tests/coverage/run $(or $(SECONDS),120) $(TARGETS)
 
 limits: ## measure time and memory at ten times the usual sizes, and exceed the limits of requests; BINARIES=DIR uses an existing program
@@ -173,8 +179,8 @@ package: ## package the published crates, build them and their docs, and run the
 	tools/check-crates.py contents
 	tools/check-crates.py readmes
 
-deny: ## check the licenses, sources and known vulnerabilities of dependencies with cargo-deny, which is installed if it is missing
-	tools/install-cargo-tool.sh cargo-deny $(TOOLS)/cargo-deny
+deny: ## check the licenses, sources and known vulnerabilities of dependencies with cargo-deny, which `make setup` installs
+	$(call NEEDS,cargo-deny)
 	export PATH="$$PATH:$(TOOLS)/cargo-deny/bin"
 	$(CARGO) deny check licenses bans sources
 	$(CARGO) deny --manifest-path tests/browser/Cargo.toml check --allow license-not-encountered --allow license-exception-not-encountered licenses bans sources

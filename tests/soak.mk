@@ -29,6 +29,7 @@ $(SOAK_FEATURES): soak-features-%:
 	FEATURES_PART=$*/$(words $(SOAK_FEATURES)) tools/check-crates.py features
 
 soak-crates:
+	$(call NEEDS,python3 cargo-deny)
 	$(MAKE) --no-print-directory package deny
 
 soak-parsers-build:
@@ -76,6 +77,7 @@ soak-queue-faults:
 
 soak-other-faults:
 	$(SOAK_BIN)/chaos --pattern election --seed 7 --faults 200
+	$(call NEEDS,initdb)
 	$(SOAK_BIN)/chaos --pattern postgres --seed 7 --faults 200
 
 soak-containers:
@@ -83,10 +85,14 @@ soak-containers:
 	$(SOAK_BIN)/e2e --only attacks
 
 soak-sizes:
+	[ -f $(TOOLS)/libdeflate/packages ] || $(call LACKS,libdeflate)
 	CHECK_SIZES=1 $(SHIPPED_IMAGES)
 
 soak-kubernetes:
 	[ -d /sys/fs/cgroup/memory ] || { echo 'the test cluster needs cgroup v1' >&2; exit 117; }
+	$(NEEDS_DOCKER)
+	$(NEEDS_EXAMPLES)
+	$(NEEDS_CLUSTER)
 	$(MAKE) --no-print-directory kube-test BINARIES=$(SHIPPED)
 
 # These tests need the hooks for planted bugs and for the next machine level.
@@ -97,11 +103,16 @@ soak-tests-build: soak-units-build
 	$(SOAK_TEST) --no-run
 
 soak-tests: soak-tests-build
-	$(SOAK_TEST) --no-fail-fast --tests -- --include-ignored --exact $$($(SOAK_TEST) --quiet --test films -- --list | $(AS_SKIPS))
+	list() { $(SOAK_TEST) --quiet "$$@" --list | $(AS_SKIPS); }
+	others=$$(list --test films -- && list --tests -- $(CGROUP_TEST))
+	$(SOAK_TEST) --no-fail-fast --tests -- --include-ignored --exact $$others
 	$(SOAK_TEST) --doc
 
 soak-films: soak-tests-build
-	$(SOAK_TEST) --test films -- --ignored
+	$(call NEEDS,ffmpeg)
+	$(SOAK_TEST) --test films -- --include-ignored
 	tools/test-seaweedfs.sh $(SOAK_TEST) --test cli --
+	$(call NEEDS,chromium)
+	[ -d $(TARGET)/playback/js/videojs/resources ] || $(call LACKS,Video.js)
 	$(MAKE) --no-print-directory demo-ladder
 	examples/transcode/check-playback.py target/demo-ladder/film $(TARGET)/playback

@@ -30,6 +30,11 @@ CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
 NEEDS_PYTHON := command -v python3 > /dev/null || { echo 'Python is missing' >&2; exit 116; }
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }
+NEEDS = for program in $1; do tools/find-program.sh $$program > /dev/null; done
+LACKS = { echo '$1 is missing; run make setup FULL=1' >&2; exit 116; }
+NEEDS_CLUSTER := $(call NEEDS,kubelet catatonit conntrack)
+# The scripts that build the images of the examples would install these programs.
+NEEDS_EXAMPLES := $(call NEEDS,nginx minio); command -v ffmpeg > /dev/null || $(call LACKS,the ffmpeg of the system)
 BUILD_TEST_IMAGES = FOR_TESTS=1 BINARIES=$(or $(BINARIES),$(BIN)) SBOM=$(BIN)/sbom OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
 
 check-format:
@@ -90,6 +95,7 @@ test-chaos: test-build-all
 	$(BIN)/chaos --seed 1 --seconds 45 --kills 8 --pauses 3 --partitions 4
 	$(BIN)/chaos --pattern pipeline --seed 1 --hundreds 10
 	$(BIN)/chaos --pattern election --seed 1 --faults 14
+	$(call NEEDS,initdb)
 	$(BIN)/chaos --pattern postgres --seed 1 --faults 8
 
 test-fuzz: test-build-all
@@ -129,6 +135,7 @@ e2e-cluster: test-build-all
 
 e2e-images: test-build-all
 	$(NEEDS_DOCKER)
+	$(NEEDS_EXAMPLES)
 	$(BUILD_TEST_IMAGES)
 	deploy/worker/build-image.sh
 	deploy/compose/election/build-image.sh
@@ -139,10 +146,12 @@ e2e-images: test-build-all
 	sync
 
 e2e-containers: e2e-images
+	$(call NEEDS,docker-compose)
 	$(BIN)/e2e
 
 e2e-kubernetes: e2e-images
 	tests/kube/cluster check || exit 117
+	$(NEEDS_CLUSTER)
 	tests/kube/test_cluster.py --short
 
 e2e-metrics: e2e-images

@@ -10,5 +10,5 @@ try "$target/tools/$name/bin"
 case $name in helm | kube* | etcd) try "${KUBE_TOOLS:-target/kube/tools}/bin" ;; esac
 command -v "$name" && exit
 try /usr/sbin /usr/lib/postgresql/*/bin /usr/pgsql-*/bin target/packages/*/usr/{bin,sbin}
-echo "$1 is missing; run make setup" >&2
+echo "$1 is missing; run make setup, with FULL=1 for the longer tests" >&2
 exit 116

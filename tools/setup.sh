@@ -33,6 +33,11 @@ need docker-compose tools/install-compose.sh
 
 if [ "$*" = full ]; then
     need Chromium tools/install-debian.sh chromedriver chromium chromium-driver fonts-liberation
+    need Video.js "$target/python/bin/python" examples/transcode/check-playback.py --install "$target/playback"
+    need 'the ffmpeg of the system' tools/install-debian.sh ffmpeg ffmpeg
+    need MinIO tools/install-minio.sh
+    need libdeflate deploy/images/compress
+    need cargo-fuzz tools/install-cargo-tool.sh cargo-fuzz "$(realpath -m "$target")/tools/cargo-fuzz"
     need SeaweedFS tools/install-conda.sh weed seaweedfs=4.18
     ! tests/kube/cluster check 2> /dev/null || need 'the packages of the test cluster' tests/kube/cluster install
     need schemathesis tools/install-venv.sh "$target/schemathesis" tests/openapi/requirements.txt

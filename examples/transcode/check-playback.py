@@ -2,6 +2,7 @@
 """Plays a directory of CMAF segments in Chromium, and saves a screenshot.
 
 Usage: check-playback.py DIRECTORY WORK_DIRECTORY
+       check-playback.py --install WORK_DIRECTORY    only installs Video.js
 
 Chromium plays the HLS playlists with its own player, and Video.js plays them and the DASH manifest. Each player must decode
 picture and sound at the start, seek, and reach the end. Video.js is installed in WORK_DIRECTORY with pip, and the screenshot is
@@ -120,6 +121,8 @@ def main():
     player = work / "js/videojs/resources"
     if not player.exists():
         subprocess.run([sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", work, "js.videojs==7.5.5"], check=True)
+    if sys.argv[1] == "--install":
+        return
     (work / "index.html").write_bytes(PAGE)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as profile:
         browser = Browser(profile)

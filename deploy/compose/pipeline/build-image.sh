@@ -5,12 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 here=deploy/compose/pipeline
-prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/minio")
-PATH=$PATH:$prefix/bin
-if ! command -v minio > /dev/null; then
-    command -v micromamba > /dev/null || { echo 'minio is missing: put it in PATH, or install micromamba' >&2; exit 69; }
-    micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge minio-server=2025.01.20.14.49.07
-fi
+tools/install-minio.sh
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 
@@ -20,6 +15,6 @@ deploy/images/pack-host-files.sh "$context/rootfs.tar" "${programs[@]}" "$here/w
     LICENSE-APACHE=/texts/apache.txt LICENSE-MIT=/texts/mit.txt
 deploy/images/docker-build --tag example/pipeline:0.1.2 --file "$here/Dockerfile" "$context"
 
-cp "$(command -v minio)" "$context/minio"
+cp "$(tools/find-program.sh minio)" "$context/minio"
 mkdir -p "$context/data/blobs"
 deploy/images/docker-build --tag example/s3:0.1.2 --file "$here/Dockerfile.s3" "$context"
