@@ -386,19 +386,24 @@ async fn leaves_that_fail() {
     }
 }
 
-/// A leaf that hangs, and counts its cancelled requests.
-struct Hung(Arc<Notify>);
+/// A leaf that hangs, and reports when a request starts and when it is cancelled.
+#[derive(Default)]
+struct Hung {
+    started: Notify,
+    cancelled: Notify,
+}
 
 #[tonic::async_trait]
 impl Leaf for Hung {
     async fn answer(&self, _: LeafRequest) -> Result<LeafAnswer, LeafError> {
-        struct Tell(Arc<Notify>);
-        impl Drop for Tell {
+        struct Tell<'a>(&'a Notify);
+        impl Drop for Tell<'_> {
             fn drop(&mut self) {
                 self.0.notify_one();
             }
         }
-        let _tell = Tell(Arc::clone(&self.0));
+        let _tell = Tell(&self.cancelled);
+        self.started.notify_one();
         std::future::pending().await
     }
 }
@@ -407,13 +412,20 @@ impl Leaf for Hung {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_that_are_no_longer_needed_are_cancelled() {
     let root = Container::root().await;
-    let given_up = Arc::new(Notify::new());
-    let hung = serve(leaf_router(Arc::new(Hung(Arc::clone(&given_up)))).unwrap()).await;
+    let calls = Arc::new(Hung::default());
+    let hung = serve(leaf_router(Arc::<Hung>::clone(&calls)).unwrap()).await;
     let low = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&low);
+    let (counted, other) = (Arc::clone(&low), Arc::clone(&calls));
     let good = leaf(move |request| {
         counted.fetch_add(usize::from(request.low_priority), Ordering::SeqCst);
-        async { Ok(LeafAnswer::json(r#"{"value":1}"#)) }
+        let other = Arc::clone(&other);
+        async move {
+            // A hedge that answered earlier would cancel the first call before its leaf sees it.
+            if request.low_priority {
+                other.started.notified().await;
+            }
+            Ok(LeafAnswer::json(r#"{"value":1}"#))
+        }
     })
     .await;
     let mut definition = grpc(&[&[&hung, &good]], &value!({"sum": {"pointer": "/value"}}));
@@ -431,7 +443,7 @@ async fn calls_that_are_no_longer_needed_are_cancelled() {
                 .into_inner();
             assert!(answer.account.unwrap().complete);
         }
-        given_up.notified().await;
+        calls.cancelled.notified().await;
     };
     tokio::time::timeout(PATIENCE, race).await.unwrap();
 }

@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A restart applies the whole log again, which takes a minute without optimization on a busy host.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Memory of each node in the test.
 const MEMORY_BYTES: u64 = 256 << 20;

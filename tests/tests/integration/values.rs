@@ -6,7 +6,7 @@ use quorate_processes::backlog::Backlog;
 use quorate_work_queue::Queue;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// With the least memory, a node writes a snapshot after 2 MiB, and keeps as much of the log before it.
 const MEMORY_BYTES: u64 = 64 << 20;
