@@ -2,6 +2,7 @@
 //! more seeds with the program `simulate`.
 
 use quorate_sim::{Options, Pattern, Sweep, corpus};
+use quorate_work_queue::machine::planted::Bug;
 use std::path::Path;
 
 /// A bug whose known seed no longer detects it is searched in this number of seeds.
@@ -14,6 +15,20 @@ fn sweep(pattern: Pattern, seeds: u64) -> Sweep {
         options: Options::default(),
         jobs: 2,
     }
+}
+
+/// Returns whether the model test of the queue's machine has a known case for this bug. That is much shorter than a simulation.
+fn has_model_case(bug: &str) -> bool {
+    let mut bugs = Bug::ALL.iter().filter(|it| **it != Bug::ExpiryTooEarly);
+    bugs.any(|it| format!("{it:?}") == bug)
+}
+
+fn assert_detects(pattern: Pattern, is_selected: impl Fn(&str) -> bool) {
+    let bugs: Vec<_> = pattern
+        .planted_bugs()
+        .filter(|bug| is_selected(bug))
+        .collect();
+    assert!(sweep(pattern, SEARCHED_SEEDS).detects_planted_bugs(&bugs));
 }
 
 fn assert_seeds_determine_runs(pattern: Pattern) {
@@ -46,7 +61,8 @@ macro_rules! simulation {
             #[test]
             $(#[$replay])?
             fn each_planted_bug_is_detected() {
-                assert!(sweep($pattern, SEARCHED_SEEDS).detects_planted_bugs(&[]));
+                let is_queue = matches!($pattern, Pattern::Queue);
+                assert_detects($pattern, |bug| !(is_queue && has_model_case(bug)));
             }
 
             #[test]
@@ -68,6 +84,12 @@ simulation!(
     seeds = 24,
     #[cfg_attr(not(tokio_unstable), ignore = "needs `--cfg tokio_unstable` in RUSTFLAGS")]
 );
+
+#[test]
+#[ignore = "takes long; `make test ALL=1` runs it"]
+fn the_simulation_also_detects_the_bugs_of_the_queue_machine() {
+    assert_detects(Pattern::Queue, has_model_case);
+}
 
 #[test]
 fn stored_data_leads_to_the_recorded_states() {

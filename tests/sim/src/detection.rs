@@ -115,6 +115,13 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Holders, "ValidityOutlivesDrain", 19),
 ];
 
+impl Pattern {
+    /// Returns the names of the bugs that this simulation must detect.
+    pub fn planted_bugs(self) -> impl Iterator<Item = String> {
+        known(self).into_iter().map(|(name, _)| name)
+    }
+}
+
 impl Sweep {
     /// Runs seeds with each bug until a promise is broken, and prints the results. Returns whether each bug was detected by a
     /// seed that passes without it. `only` selects bugs by name, unless it is empty.
