@@ -9,22 +9,28 @@ SHELL := /bin/bash
 
 CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-HOST := $(shell rustc -vV | sed -n 's/^host: //p')
+HOST := $(shell rustc -vV 2> /dev/null | sed -n 's/^host: //p')
 BIN := $(abspath $(TARGET))/$(HOST)/debug
 # Programs that the tests need, and that this host lacks.
 TOOLS := $(abspath $(TARGET))/tools
 # The film of `make demo`. The shell reads it, so that its name can contain any character.
+override INPUT := $(value INPUT)
 export INPUT
 # The demo is built once, so it skips the extra work that makes a second build faster.
-BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --no-default-features -p transcode
+BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --target-dir "$(TARGET)" --no-default-features -p transcode
 RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
+.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
 
 include tests/steps.mk tests/soak.mk
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1|/' | awk -F'|' '{ printf "make %-16s %s\n", $$1, $$2 }'
+
+build check demo demo-ladder test test-full: compilers
+compilers:
+	@command -v $(firstword $(CARGO)) > /dev/null || { echo 'Rust is missing; install it from https://rustup.rs' >&2; exit 1; }
+	@command -v $(firstword $(CC)) > /dev/null || { echo 'a C compiler is missing; install gcc or clang' >&2; exit 1; }
 
 build: ## build the crates and the quorate binary, optimized
 	$(CARGO) build --release
@@ -65,12 +71,12 @@ demo: ## transcode a film with three queue nodes and three workers while some ar
 	PATH=$$(tools/install-ffmpeg.sh):$$PATH
 	$(if $(STORE),tools/install-postgres.sh > /dev/null)
 	$(BUILD_DEMO)$(if $(STORE), --features postgres)
-	exec $(if $(STORE),tools/with-postgres.sh )$(TARGET)/debug/transcode demo --dir target/demo $(if $(STORE),--store {} )$${INPUT:+--drop all -- "$$INPUT"}
+	exec $(if $(STORE),tools/with-postgres.sh )"$(TARGET)/debug/transcode" demo --dir target/demo $(if $(STORE),--store {} )$${INPUT:+--drop all -- "$$INPUT"}
 
 demo-ladder: ## the same with three renditions in HLS, a target for their quality, and a report
 	PATH=$$(tools/install-ffmpeg.sh):$$PATH
 	$(BUILD_DEMO)
-	exec $(TARGET)/debug/transcode demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
+	exec "$(TARGET)/debug/transcode" demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
 	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+--drop all -- "$$INPUT"}
 
 # Unlike a test, a demo installs what it lacks.

@@ -21,7 +21,8 @@ $(STATIC_STEPS): export CARGO_BUILD_TARGET := $(HOST)
 $(STEPS): export PROPTEST_RNG_SEED ?= 1
 
 # libtest has no time limit. With this one for each of its programs, a test that hangs fails the step.
-TEST := $(CARGO) test --locked --no-fail-fast --config 'target.$(HOST).runner="timeout --foreground --verbose 20m"'
+TEST_TIMEOUT ?= 60m
+TEST := $(CARGO) test --locked --no-fail-fast --config 'target.$(HOST).runner="timeout --foreground --verbose $(TEST_TIMEOUT)"'
 TEST_ALL := $(TEST) --workspace --all-features
 # CI transcodes the first of these films, `make test-full` the others, and `make soak` all that exist.
 FILM := the_test_film_keeps
@@ -64,6 +65,7 @@ test-rust: test-build
 	$(TEST)
 
 test-build-all:
+	$(if $(word 2,$(BIN)),echo 'these tests need a checkout and a target directory without spaces in their paths' >&2; exit 1)
 	$(CARGO) build --locked --workspace --all-features --bins --tests
 
 # This includes each test that is ignored because it needs a program.

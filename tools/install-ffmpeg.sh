@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the directory of an ffmpeg with libx264 and of its ffprobe, and installs them if they are missing. It runs unattended.
-# Root gets the package of the distribution. Other users get a copy below target/tools, or the package of Homebrew.
+# Root, or sudo without a password, gets the package of the distribution. Other users get a copy below target/tools, or the package of Homebrew.
 # Exits with 116 and says how to install them if all that fails.
 set -euo pipefail
 cd "$(dirname "$0")/.."
