@@ -5,6 +5,7 @@ use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_job_is_lost_while_nodes_are_killed_paused_and_disconnected() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let chaos = Chaos {
         seed: 1,
         duration: Duration::from_secs(15),
@@ -19,6 +20,7 @@ async fn no_job_is_lost_while_nodes_are_killed_paused_and_disconnected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leaderships_do_not_overlap_while_servers_and_sidecars_fail() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let seen = ElectionChaos { seed: 1, faults: 7 }.run().await.unwrap();
     assert!(seen.is_good(), "{seen}");
 }
@@ -26,6 +28,7 @@ async fn leaderships_do_not_overlap_while_servers_and_sidecars_fail() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn no_job_is_lost_while_postgres_restarts_and_fails_over() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     Box::pin(PostgresChaos { seed: 1, faults: 4 }.run())
         .await
         .unwrap();

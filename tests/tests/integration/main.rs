@@ -9,3 +9,7 @@ mod metrics;
 mod rolling;
 mod tables;
 mod values;
+
+/// A test holds this while it runs several nodes. The load of one cluster takes all processors, and with four of them on a
+/// busy host, messages take longer than the election timeout.
+static ONE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());

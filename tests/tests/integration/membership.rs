@@ -44,6 +44,7 @@ fn voters(cluster: &Value) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_operation_fails_while_each_node_is_replaced_in_turn() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let mut cluster = Cluster::start("work-queue", 3).await.unwrap();
     let mut spare = cluster.join(false).unwrap();
     let (mut members, mut failures) = (vec![1, 2, 3], Vec::new());
@@ -83,6 +84,7 @@ async fn no_operation_fails_while_each_node_is_replaced_in_turn() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_leads_while_a_cluster_of_mixed_versions_grows_to_five_and_shrinks_to_one() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let mut cluster = Cluster::start("leader-election", 1).await.unwrap();
     for next in [true, false, true, true] {
         let id = cluster.join(next).unwrap();
@@ -151,6 +153,7 @@ async fn a_process_leads_while_a_cluster_of_mixed_versions_grows_to_five_and_shr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_request_says_what_to_do_and_changes_nothing() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let mut cluster = Cluster::start("work-queue", 1).await.unwrap();
     let other = Cluster::start("work-queue", 1).await.unwrap();
     let new = cluster.join(false).unwrap();
@@ -261,6 +264,7 @@ async fn a_wrong_request_says_what_to_do_and_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_embedded_replica_is_replaced_by_one_that_knows_only_its_address() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let ports = quorate_harness::free_ports(2).unwrap();
     let peers = [1, 2].map(|id| (id, format!("127.0.0.1:{}", ports[id as usize - 1])));

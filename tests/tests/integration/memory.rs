@@ -55,6 +55,7 @@ async fn fill(queue: &Queue, commands: &[Command]) {
 /// they restart. Work on existing jobs continues, and removed jobs make room for new ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_never_need_more_than_their_memory() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let env = vec![("QUORATE_MEMORY_BYTES", MEMORY_BYTES.to_string())];
     let mut cluster = Cluster::start_with("work-queue", 3, env).await.unwrap();
     cluster.cut(3, true);

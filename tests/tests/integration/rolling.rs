@@ -11,6 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_operation_fails_while_each_node_is_restarted_in_turn() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let mut cluster = Cluster::start("work-queue", 3).await.unwrap();
     let queue = Queue::connect(&cluster.urls().join(",")).unwrap();
     let load = Load::start(queue, 5).unwrap();
@@ -84,6 +85,7 @@ async fn upgrade_and_return(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_leads_while_a_cluster_is_upgraded_and_returns() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let mut cluster = Cluster::start("leader-election", 3).await.unwrap();
     let election = Election::connect(&cluster.urls().join(",")).unwrap();
     let election = election.ttl(Duration::from_secs(20));
@@ -94,6 +96,7 @@ async fn a_process_leads_while_a_cluster_is_upgraded_and_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_upgraded_under_load_and_can_return_until_the_level_is_activated() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let mut cluster = Cluster::start("work-queue", 3).await.unwrap();
     let queue = Queue::connect(&cluster.urls().join(",")).unwrap();
     let load = Load::start(queue, 11).unwrap();

@@ -41,6 +41,7 @@ fn flip_a_bit(cluster: &Cluster) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_repairs_a_damaged_payload_with_the_copy_of_a_peer() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     let (mut cluster, backlog) = stopped_with_files(3).await;
     flip_a_bit(&cluster);
     cluster.start_node(1).unwrap();
@@ -77,6 +78,7 @@ async fn a_single_node_with_a_damaged_payload_stops_and_names_the_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_down_receives_only_the_newer_values() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
     const NEWER_MIB: u64 = 7;
     let (mut cluster, backlog) = stopped_with_files(3).await;
     let before = cluster.value_files(1).unwrap();
