@@ -250,14 +250,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Passes a checked message to raft.
     pub(super) fn step_raft(&mut self, message: RaftMessage) {
-        let (from, is_rejection) = (message.from, message.reject);
         if let Err(error) = self.raw.step(wire::to_raft(message)) {
             tracing::debug!(%error, "raft rejected a message");
-        }
-        // In raft-rs 0.7, a late rejection can move a follower's next index back to entries that it has acknowledged. The leader
-        // would then repeat the same append for the rest of its term. Commit 2fbeee5 of raft-rs adds this bound, but is not released.
-        if is_rejection && let Some(peer) = self.raw.raft.mut_prs().get_mut(from) {
-            peer.next_idx = peer.next_idx.max(peer.matched + 1);
         }
     }
 
