@@ -5,6 +5,7 @@ mod faults;
 mod forwarding;
 mod gate;
 mod grpc;
+mod grpc_gate;
 mod keys;
 mod malformed;
 mod names;
