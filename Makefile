@@ -185,17 +185,9 @@ package: ## package the published crates, build them and their docs, and run the
 	tools/check-crates.py contents
 	tools/check-crates.py readmes
 
-deny: ## check the licenses, sources and known vulnerabilities of dependencies with cargo-deny, which `make setup` installs
-	$(call NEEDS,cargo-deny)
-	export PATH="$$PATH:$(TOOLS)/cargo-deny/bin"
-	$(CARGO) deny check licenses bans sources
-	$(CARGO) deny --manifest-path tests/browser/Cargo.toml check --allow license-not-encountered --allow license-exception-not-encountered licenses bans sources
-	if $(CARGO) deny fetch db; then
-	    $(CARGO) deny check advisories
-	else
-	    echo 'not checked: the list of known vulnerabilities cannot be fetched' >&2
-	    [ '$(ADVISORIES)' != required ]
-	fi
+deny: ## check the licenses, sources and known vulnerabilities of dependencies with cargo-deny, which is installed if it is missing
+	tools/install-cargo-tool.sh cargo-deny $(TOOLS)/cargo-deny
+	$(MAKE) --no-print-directory check-dependencies
 
 clean: ## remove all build results and the files of the demo
 	$(CARGO) clean

@@ -59,6 +59,7 @@ soak-leases:
 	$(SIMULATE) --pattern holders --from 100000 --seeds 20000
 
 soak-shipped:
+	[ "$$(uname -sm)" = 'Linux x86_64' ] || { echo 'a release is built on Linux for x86-64' >&2; exit 116; }
 	ARCHES=x86_64 deploy/dist/build
 
 soak-programs: soak-tools $(if $(BINARIES),,soak-shipped)
@@ -81,10 +82,12 @@ soak-other-faults:
 	$(SOAK_BIN)/chaos --pattern postgres --seed 7 --faults 200
 
 soak-containers:
+	$(NEEDS_DOCKER)
 	$(SHIPPED_IMAGES)
 	$(SOAK_BIN)/e2e --only attacks
 
 soak-sizes:
+	$(NEEDS_DOCKER)
 	[ -f $(TOOLS)/libdeflate/packages ] || $(call LACKS,libdeflate)
 	CHECK_SIZES=1 $(SHIPPED_IMAGES)
 
@@ -111,6 +114,7 @@ soak-tests: soak-tests-build
 soak-films: soak-tests-build
 	$(call NEEDS,ffmpeg)
 	$(SOAK_TEST) --test films -- --include-ignored
+	$(call NEEDS,weed)
 	tools/test-seaweedfs.sh $(SOAK_TEST) --test cli --
 	$(call NEEDS,chromium)
 	[ -d $(TARGET)/playback/js/videojs/resources ] || $(call LACKS,Video.js)

@@ -3,7 +3,7 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-python test-chart test-archives compat-programs compat-rust deny e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
 FULL_STEPS := test-long test-simulations test-chaos test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
@@ -29,7 +29,6 @@ FILM := the_test_film_keeps
 MORE_FILMS := h264_with_b_frames_sound a_film_joined_wrongly
 CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
-NEEDS_PYTHON := command -v python3 > /dev/null || { echo 'Python is missing' >&2; exit 116; }
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }
 NEEDS = for program in $1; do tools/find-program.sh $$program > /dev/null; done
 LACKS = { echo '$1 is missing; run make setup FULL=1' >&2; exit 116; }
@@ -57,6 +56,18 @@ check-clippy:
 
 check-shipped:
 	tools/check-shipped-features.sh
+
+check-dependencies:
+	$(call NEEDS,cargo-deny)
+	export PATH="$$PATH:$(TOOLS)/cargo-deny/bin"
+	$(CARGO) deny check licenses bans sources
+	$(CARGO) deny --manifest-path tests/browser/Cargo.toml check --allow license-not-encountered --allow license-exception-not-encountered licenses bans sources
+	if $(CARGO) deny fetch db; then
+	    $(CARGO) deny check advisories
+	else
+	    echo 'not checked: the list of known vulnerabilities cannot be fetched' >&2
+	    [ '$(ADVISORIES)' != required ]
+	fi
 
 test-build:
 	$(CARGO) test --locked --no-run
@@ -119,7 +130,7 @@ test-chart:
 	python3 tests/kube/test_chart.py
 
 test-archives:
-	$(NEEDS_PYTHON)
+	$(call NEEDS,python3)
 	tools/check-crates.py archives
 
 compat-rust:

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints the directory of an ffmpeg with libx264 and of its ffprobe, and installs them if they are missing. It runs unattended.
 # Root, or sudo without a password, gets the package of the distribution. Other users get a copy below target/tools, or the package of Homebrew.
-# Exits with 116 and says how to install them if all that fails.
+# Exits with 69 and says how to install them if all that fails.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 own=${CARGO_TARGET_DIR:-target}/tools/ffmpeg
@@ -68,4 +68,4 @@ done
     echo '  - install micromamba or Homebrew'
     echo '  - put ffprobe and an ffmpeg with libx264 into PATH: https://ffmpeg.org/download.html'
 } >&2
-exit 116
+exit 69

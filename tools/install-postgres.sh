@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the directory with the programs of PostgreSQL, and installs them with apt-get if they are missing. It runs unattended.
-# Exit codes: 0 if they are installed, and 116 if not.
+# Exit codes: 0 if they are installed, and 69 if not.
 set -euo pipefail
 
 exit_if_found() {
@@ -17,4 +17,4 @@ if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
   exit_if_found
 fi
 echo "PostgreSQL is missing; install its server, for example with: sudo apt-get install postgresql" >&2
-exit 116
+exit 69

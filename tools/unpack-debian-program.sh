@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # unpack-debian-program.sh PROGRAM PACKAGE…: prints the path of a program for tests and examples. If this host lacks it, the first Debian package that
-# contains it is unpacked below target, because an installation would start its server. Exits with 116 if that fails.
+# contains it is unpacked below target, because an installation would start its server. Exits with 69 if that fails.
 set -euo pipefail
 [ $# -ge 2 ] || { echo "usage: ${0##*/} PROGRAM PACKAGE…" >&2; exit 2; }
 program=$1
@@ -19,4 +19,4 @@ mkdir -p "$dir"
 cd "$dir"
 # The list of packages may be missing or old, as in a fresh container.
 { unpack "$@" || { apt-get update && unpack "$@"; } || true; } < /dev/null >&2
-command -v "$program" || { echo "$program is missing; install it and try again" >&2; exit 116; }
+command -v "$program" || { echo "$program is missing; install it and try again" >&2; exit 69; }

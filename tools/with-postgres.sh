@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # with-postgres.sh COMMAND...: runs a command with a private PostgreSQL server, whose URL replaces the first argument that is {}.
 # The server syncs each commit, and listens only on a Unix socket in its own directory. Both are removed when the command ends.
-# The exit code is that of the command, or 116 if PostgreSQL is missing, or 1 if it does not start.
+# The exit code is that of the command, or 69 if PostgreSQL is missing or does not start.
 set -euo pipefail
-initdb=$("$(dirname "$0")/find-program.sh" initdb)
+initdb=$("$(dirname "$0")/find-program.sh" initdb) || exit 69
 programs=$(dirname "$(readlink -f "$initdb")")
 
 # The path of a socket must be short, TMPDIR may be closed to other users, and /tmp may be in memory.
@@ -32,7 +32,7 @@ max_wal_size = 4GB
 END
     run pg_ctl start --wait
 }
-start || { echo 'PostgreSQL does not start:' >&2; tail -n 20 "$dir/log" >&2; exit 1; }
+start || { echo 'PostgreSQL does not start:' >&2; tail -n 20 "$dir/log" >&2; exit 69; }
 
 command=("$@")
 for index in "${!command[@]}"; do

@@ -28,7 +28,6 @@ jobs:
       - run: sudo --preserve-env env "PATH=$PATH" make dist
         env:
           TAG: ${{ github.ref_name }}
-      - run: sudo --preserve-env env "PATH=$PATH" tools/install-cargo-tool.sh cargo-deny "$PWD/target/tools/cargo-deny"
       - run: sudo --preserve-env env "PATH=$PATH" make dist-test dist-scan deny ADVISORIES=required
       - run: sudo --preserve-env env "PATH=$PATH" make dist-sign
         env:

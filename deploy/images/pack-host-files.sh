@@ -14,7 +14,7 @@ add() { # add FILE PATH
 for item in "$@"; do
     file=${item%%=*}
     path=${item#*=}
-    [ -e "$file" ] || { echo "$file is not on this host" >&2; exit 116; }
+    [ -e "$file" ] || { echo "$file is not on this host" >&2; exit 69; }
     if [ -d "$file" ]; then
         mkdir -p "$root/$path"
         cp -rL "$file/." "$root/$path"
