@@ -68,6 +68,27 @@ fn every_link_has_a_target() {
     );
 }
 
+/// `make docs` derives the chapters of the site from the list items of the index.
+#[test]
+fn every_page_of_the_manual_is_in_the_index() {
+    let index = super::read("docs/README.md");
+    let listed: Vec<_> = index
+        .lines()
+        .filter(|line| line.trim_start().starts_with("- ["))
+        .filter_map(|line| line.split_once("](")?.1.split_once(')'))
+        .map(|(path, _)| format!("docs/{path}"))
+        .collect();
+    let missing: Vec<_> = pages()
+        .filter(|page| page.starts_with("docs/") && page != "docs/README.md")
+        .filter(|page| !listed.contains(page))
+        .collect();
+    assert!(
+        missing.is_empty(),
+        "add these pages to docs/README.md:\n{}",
+        missing.join("\n")
+    );
+}
+
 /// Returns `a/b` and `a/c` for `a/{b,c}`.
 fn alternatives(path: &str) -> Vec<String> {
     match path
