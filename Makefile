@@ -20,7 +20,7 @@ export INPUT
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --target-dir "$(TARGET)" --no-default-features -p transcode
 RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
+.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
 
 include tests/steps.mk tests/soak.mk
 
@@ -62,6 +62,10 @@ test-crates: ## run the unit tests of the crates, which is what macOS and Window
 
 images: ## build the container images and their bills of materials; needs docker
 	OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
+
+docs: ## build the manual as a site with search in target/docs/site, and check its links; needs Python and micromamba
+	programs=$$(tools/install-conda.sh mdbook mdbook=0.5.2)
+	tools/build-docs.py "$$programs/mdbook" "$(TARGET)/docs"
 
 e2e: ## test real containers on the Docker engine of this host: faults, restarts, full disks, unauthorized peers, Compose files; and metrics with Prometheus
 	@$(RUN_STEPS) $(E2E_STEPS)
