@@ -166,6 +166,10 @@ impl<M: StateMachine> SimNode<M> {
                 }
             };
             replica.group_mut().store_values(Medium::Disk);
+            // Like a real node, it measures its disk at its start.
+            if let Some(space) = quorate_core::log::Disk::space(&self.disk) {
+                replica.report_space(self.id, space.into());
+            }
             Ok(RunningNode {
                 replica,
                 store,

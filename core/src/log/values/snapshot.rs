@@ -18,6 +18,9 @@ use std::sync::Arc;
 /// The limit on the ranges in one slice.
 const RANGES_PER_SLICE: usize = 32 << 10;
 
+/// A snapshot leaves this space to the log, or a quarter of a unit of the reserves on a tiny volume.
+const RECORD_BYTES: u64 = 64 << 10;
+
 /// The addresses of the slices that the next snapshot may keep, and the values to which they refer.
 type Shareable = BTreeMap<SliceId, (Range<u64>, Ranges)>;
 
@@ -70,6 +73,12 @@ impl<D: Disk> Unfinished<D> {
         self.values.complete()?;
         self.rows.complete()?;
         let meta = self.file.finish_after(|| {
+            // Only the record in the log frees the previous snapshot. Without space for it, the node would keep both for good.
+            let space = self.store.disk().space();
+            if space.is_some_and(|it| it.free_bytes < RECORD_BYTES.min(it.unit() / 4)) {
+                let what = "the log would have no space to record the snapshot".to_owned();
+                return Err(LogError::Full { what });
+            }
             self.values.publish()?;
             self.rows.publish()?;
             let state = self.store.state();

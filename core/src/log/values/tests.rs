@@ -4,7 +4,7 @@ mod damage;
 
 use super::*;
 use crate::log::sim::{Faults, SimDisk};
-use crate::log::{Identity, Log, SEGMENT_BYTES};
+use crate::log::{DiskFile as _, Identity, Log, SEGMENT_BYTES};
 use crate::replica::{HardState, LogWrite, Member};
 use crate::table::DenseTable;
 use crate::types::{ClusterId, DiskId, NodeId, Term};
@@ -559,6 +559,33 @@ fn a_full_disk_leaves_nothing_behind() {
         }
         node.disk().set_faults(Faults::default());
         node.snapshot().unwrap();
+        assert_eq!(node.read(), Ok(Machine::at(4).rows()));
+    }
+}
+
+#[test]
+fn a_snapshot_that_barely_fits_can_be_recorded() {
+    let peer = Node::at(4);
+    for is_received in [false, true] {
+        let mut node = Node::at(3);
+        node.machine.advance();
+        node.disk()
+            .create("other")
+            .unwrap()
+            .append(&vec![0; 256 << 10])
+            .unwrap();
+        for free in (0..).step_by(16) {
+            node.disk().sync_dir().unwrap();
+            node.disk().set_volume(node.disk().used() + free);
+            let stored = match is_received {
+                true => node.import(&peer),
+                false => node.store_snapshot(),
+            };
+            if stored.is_ok() {
+                break;
+            }
+        }
+        node.record().unwrap();
         assert_eq!(node.read(), Ok(Machine::at(4).rows()));
     }
 }

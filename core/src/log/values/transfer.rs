@@ -7,7 +7,7 @@ use super::{SHARED, ValueFiles};
 use crate::codec::{self, CodecError};
 use crate::log::{Disk, LogError, SnapshotReader};
 use crate::planted;
-use crate::replica::{LEVEL_FIRST, SnapshotMeta, Space};
+use crate::replica::{LEVEL_FIRST, SnapshotMeta};
 use crate::value::slice::{LIVE, OMITTED, POINTER, VALUES};
 use crate::value::{Block, Bug, Ranges, ValueSource as _};
 
@@ -115,7 +115,7 @@ impl<D: Disk> ValueFiles<D> {
         Ok(Import {
             files: Unfinished::begin(self, meta)?,
             received: Received::from_address(from),
-            space: self.disk().space(),
+            is_space_checked: false,
         })
     }
 }
@@ -189,8 +189,7 @@ impl Received {
 pub struct Import<D: Disk> {
     files: Unfinished<D>,
     received: Received,
-    /// The free space at the start, until it is compared with the size of the values.
-    space: Option<Space>,
+    is_space_checked: bool,
 }
 
 impl<D: Disk> std::fmt::Debug for Import<D> {
@@ -224,9 +223,12 @@ impl<D: Disk> Import<D> {
         }
     }
 
-    /// Fails before the first value is written if not all of them fit. Each attempt would otherwise fill the disk.
+    /// Fails after the rows if not all values fit. Each attempt would otherwise fill the disk.
     fn check_space(&mut self) -> Result<(), LogError> {
-        let Some(space) = self.space.take() else {
+        if std::mem::replace(&mut self.is_space_checked, true) {
+            return Ok(());
+        }
+        let Some(space) = self.files.store.disk().space() else {
             return Ok(());
         };
         let needed = self
@@ -237,7 +239,10 @@ impl<D: Disk> Import<D> {
         // When the old data is freed, the node needs space for further entries and for its next snapshot.
         let kept = self.received.live.within(0..self.received.from).bytes();
         let freed = self.files.store.bytes().saturating_sub(kept);
-        let reserve = (5 * space.unit()).saturating_sub(freed).max(space.unit());
+        let reserve = space
+            .reserve_of_results()
+            .saturating_sub(freed)
+            .max(space.unit());
         let free = space.free_bytes.saturating_sub(reserve);
         if needed <= free {
             return Ok(());

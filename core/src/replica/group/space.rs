@@ -61,6 +61,11 @@ impl Space {
         UNIT_BYTES.min(self.total_bytes / UNIT_SHARE)
     }
 
+    /// Returns the reserve of [`Tier::Results`], without the part for rows.
+    pub(crate) fn reserve_of_results(self) -> u64 {
+        5 * self.unit()
+    }
+
     /// Returns the size of the segments of a log on this volume, which is at most `bytes_max`.
     pub fn segment_bytes(self, bytes_max: u64) -> u64 {
         bytes_max.min(self.total_bytes / UNIT_SHARE)
@@ -146,7 +151,7 @@ impl<M: StateMachine> Group<M> {
                 (16 * unit + log).min(space.total_bytes / RESERVE_SHARE) + rows
             }
             Tier::Work => 8 * unit + snapshot,
-            Tier::Results => 5 * unit + snapshot,
+            Tier::Results => space.reserve_of_results() + snapshot,
             Tier::Short => unit + snapshot,
         }
     }
@@ -243,6 +248,9 @@ impl<M: StateMachine> Group<M> {
 
     /// Whether this node has space for an entry of this size, after the `unapplied` bytes in its log.
     pub(in crate::replica) fn has_space_for(&self, bytes: usize, unapplied: u64) -> bool {
+        if bytes <= SHORT_BYTES_MAX {
+            return true;
+        }
         let own = self.config.node;
         let unit = self
             .storage
@@ -251,8 +259,7 @@ impl<M: StateMachine> Group<M> {
             .get(&own)
             .map_or(0, |it| it.space.unit());
         let left = self.left_on(own, Tier::Short);
-        bytes <= SHORT_BYTES_MAX
-            || left.is_none_or(|left| left > unit + 2 * (unapplied + bytes as u64))
+        left.is_none_or(|left| left > unit + 2 * (unapplied + bytes as u64))
     }
 
     /// Returns the member that has no space for a tier.
