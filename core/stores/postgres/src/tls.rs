@@ -1,4 +1,4 @@
-//! The parameters `sslmode`, `sslrootcert`, `sslcert` and `sslkey` of libpq, on rustls.
+//! The TLS parameters of libpq, on rustls.
 
 use quorate_core::files;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    SupportedProtocolVersion,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,13 +41,15 @@ impl Mode {
 }
 
 /// The TLS parameters of a URL.
-#[derive(Default)]
 pub(crate) struct Tls {
     pub(crate) mode: Mode,
     /// A file, or `system`.
     pub(crate) roots: Option<PathBuf>,
     pub(crate) cert: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
+    /// Whether the handshake contains the host name (SNI).
+    pub(crate) sends_name: bool,
+    pub(crate) versions: Vec<&'static SupportedProtocolVersion>,
 }
 
 impl Tls {
@@ -66,6 +69,11 @@ impl Tls {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the certificate of the server is checked.
+    pub(crate) fn verifies(&self) -> bool {
+        self.mode == Mode::VerifyFull || (self.mode != Mode::Disable && self.roots.is_some())
     }
 
     fn roots_file(&self) -> Option<&Path> {
@@ -93,7 +101,7 @@ impl Tls {
             verifier.roots = Some(quorate_core::tls::system_roots());
         }
         let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&self.versions)
             .map_err(|error| error.to_string())?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
@@ -105,6 +113,7 @@ impl Tls {
         };
         // `sslnegotiation=direct` needs it.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
+        config.enable_sni = self.sends_name;
         Ok(config)
     }
 }
