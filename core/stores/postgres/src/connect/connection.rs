@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage};
+use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Receives the payloads of the notifications on a connection. The connection drops its clone when it ends.
@@ -23,6 +24,8 @@ pub(crate) struct Connection {
     pub(crate) host: Host,
     /// Set when a commit has stopped waiting for the synchronous standbys. The server reports that only with a warning.
     pub(crate) skipped_standbys: Arc<AtomicBool>,
+    /// The TLS settings of the login, which a cancel request uses as well.
+    pub(super) tls: MakeRustlsConnect,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -77,6 +80,7 @@ impl Connection {
             client,
             host: host.clone(),
             skipped_standbys,
+            tls: tls.clone(),
             _task: AbortOnDropHandle::new(task),
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! Each failure leads to the next address. libpq stops at a rejected login, but a standby may not have a new password yet.
 
+mod cancel;
 mod connection;
 mod credentials;
 
