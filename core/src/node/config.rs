@@ -48,6 +48,9 @@ pub struct Config {
     /// The database that has the log instead of a cluster. Only the work queue supports it. `node` and `peers` are then not needed,
     /// and `data_dir` is only the place of a cache, which is otherwise among the temporary files.
     pub store: Option<Store>,
+    /// The longest pause between two searches for rows of `enqueue()` in that database, from 10 ms to one minute. The default is
+    /// 100 ms. Each process also polls the log at this interval, but two to five times a second.
+    pub store_poll: Duration,
     /// The StatefulSet to which this node belongs.
     #[doc(hidden)]
     pub stateful_set: Option<super::StatefulSet>,
@@ -110,6 +113,7 @@ impl Config {
             raft_timeout: crate::replica::ELECTION_TIMEOUT,
             scrub_every: Duration::from_secs(86_400),
             store: None,
+            store_poll: crate::replica::store::POLL_INTERVAL,
             stateful_set: None,
             api_tls: None,
             api_connections_max: 0,

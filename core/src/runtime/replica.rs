@@ -91,6 +91,7 @@ impl StartContext {
             memory_bytes: settings.memory_bytes,
             upgrade_automatically: settings.upgrade_automatically,
             scrub_every: Duration::from_millis(settings.scrub_every_ms),
+            store_poll: settings.store_poll_ms.duration(),
             backup: settings.backup.clone().map(|location| Schedule {
                 dir: location.0,
                 every: Duration::from_millis(settings.backup_every_ms),
@@ -292,6 +293,9 @@ mod tests {
         assert_eq!(slow.scrub_every, Config::in_memory().scrub_every);
         let eager = config(&[("QUORATE_SCRUB_EVERY_MS", "5000")]).unwrap();
         assert_eq!(eager.scrub_every, Duration::from_secs(5));
+        assert_eq!(eager.store_poll, Config::in_memory().store_poll);
+        let quiet = config(&[("QUORATE_STORE_POLL_MS", "5000")]).unwrap();
+        assert_eq!(quiet.store_poll, Duration::from_secs(5));
         for (variable, remedy) in [
             (("QUORATE_RAFT_TIMEOUT_MS", "10"), "150 to 5000"),
             (

@@ -119,7 +119,7 @@ impl<M: StateMachine> Life<M> {
         };
         let config = launch::replica_config(shared, &self.config, self.cluster);
         let replica = StoreReplica::new(config, start, clock::now()).map_err(StartError::Config)?;
-        let mut engine = Engine::Store(replica);
+        let mut engine = Engine::Store(replica.with_poll_interval(self.config.store_poll));
         engine.group_mut().store_values(Medium::Disk);
         shared.backups.use_files(tasks.files.clone());
         shared

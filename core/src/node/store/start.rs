@@ -11,16 +11,20 @@ use crate::node::start::{Parts, blocking, level, memory_bytes};
 use crate::node::{Config, StartError};
 use crate::replica::store::Process;
 use crate::replica::{Member, Members};
-use crate::standalone::{JOIN, PEER_LISTEN, PEERS};
+use crate::standalone::{JOIN, PEER_LISTEN, PEERS, Setting};
 use crate::types::{ClusterId, DiskId, NodeId};
 use crate::{background, system};
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// The IDs of processes. Two live ones almost never draw the same, and safety does not depend on that.
 const IDS: Range<u64> = 100_000_000..1_000_000_000;
+
+/// The valid poll intervals. Shorter ones only load the database, and with longer ones a queue appears to be stuck.
+const POLL_MS: RangeInclusive<u128> = 10..=60_000;
+const POLL: Setting = Setting("QUORATE_STORE_POLL_MS", "NodeConfig::store_poll");
 
 impl<M: StateMachine> Node<M> {
     /// Like [`Node::start`], with the store that [`Config::store`] names. Returns when the store is checked.
@@ -117,6 +121,9 @@ fn check(config: &Config) -> Result<(), StartError> {
         "the data directory has the log of a cluster, and a store would not get its jobs; move them with `quorate cluster snapshot` and \
          `quorate cluster restore --store`, and then name an empty directory"
             .to_owned()
+    } else if !POLL_MS.contains(&config.store_poll.as_millis()) {
+        let (min, max) = POLL_MS.into_inner();
+        format!("{POLL} is out of range; set it to a value from {min} to {max} ms")
     } else {
         return Ok(());
     };
@@ -139,4 +146,21 @@ fn address_of(listener: SocketAddr) -> Result<String, StartError> {
             "the name of this host, {name:?}, has no address for other hosts; set {PEER_LISTEN} to the IP address at which they reach it"
         ))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn the_poll_interval_has_a_range() {
+        for (ms, is_valid) in [(9, false), (10, true), (60_000, true), (60_001, false)] {
+            let config = Config {
+                store_poll: Duration::from_millis(ms),
+                ..Config::in_memory()
+            };
+            assert_eq!(check(&config).is_ok(), is_valid, "{ms}");
+        }
+    }
 }

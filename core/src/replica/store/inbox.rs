@@ -12,10 +12,13 @@ use crate::machine::{InboxRow, StateMachine};
 use crate::types::{ClockReading, MonoInstant};
 use std::time::Duration;
 
-/// The time between two fetches that find nothing, if there was a row within `ACTIVE_FOR`, and otherwise.
-const ACTIVE_INTERVAL: Duration = Duration::from_millis(8);
-const IDLE_INTERVAL: Duration = Duration::from_millis(100);
-const ACTIVE_FOR: Duration = Duration::from_secs(300);
+/// The pause after a fetch that finds nothing is the time since the last row divided by `IDLE_SHARE`, from `INTERVAL_MIN` up to the
+/// poll interval. A row therefore waits little compared with the gap before it.
+const IDLE_SHARE: u32 = 32;
+const INTERVAL_MIN: Duration = Duration::from_millis(8);
+
+/// The pause after a fetch whose rows must all be offered again.
+const FULL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The delay after a rejection that can end by itself, such as that of a full queue.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -31,7 +34,8 @@ pub(super) struct Inbox {
     /// The number of fetched rows that are not in the log yet.
     waiting: usize,
     next_fetch: MonoInstant,
-    active_until: MonoInstant,
+    /// The end of the last fetch that has found a row, or else of the first fetch of this owner.
+    idle_since: Option<MonoInstant>,
 }
 
 impl Inbox {
@@ -49,7 +53,7 @@ impl Inbox {
     fn pause_if_all_wait(&mut self, now: ClockReading, rows: usize, rejected: &[Rejection]) {
         let waiting = rejected.iter().filter(|it| it.retry_after.is_some());
         if rows > 0 && waiting.count() == rows {
-            self.next_fetch = now.mono + IDLE_INTERVAL;
+            self.next_fetch = now.mono + FULL_PAUSE;
         }
     }
 }
@@ -99,12 +103,9 @@ impl<M: StateMachine> StoreReplica<M> {
         inbox.call = None;
         match result {
             Ok(Reply::Rows(rows)) if rows.is_empty() => {
-                let is_active = now.mono < inbox.active_until;
-                let interval = if is_active {
-                    ACTIVE_INTERVAL
-                } else {
-                    IDLE_INTERVAL
-                };
+                let since = *inbox.idle_since.get_or_insert(now.mono);
+                let share = now.mono.saturating_duration_since(since) / IDLE_SHARE;
+                let interval = share.max(INTERVAL_MIN).min(self.poll_interval);
                 // A fetch is slow while an old transaction keeps the database from removing rows.
                 let took = now.mono.saturating_duration_since(inbox.begun);
                 inbox.next_fetch = now.mono + interval.max(took * 2);
@@ -115,7 +116,7 @@ impl<M: StateMachine> StoreReplica<M> {
                     Some(rejection(row.id, &error))
                 };
                 let rejected = Vec::from_iter(rows.iter().filter_map(reject));
-                inbox.active_until = now.mono + ACTIVE_FOR;
+                inbox.idle_since = Some(now.mono);
                 inbox.waiting = rows.len() - rejected.len();
                 inbox.pause_if_all_wait(now, rows.len(), &rejected);
                 if !rejected.is_empty() {

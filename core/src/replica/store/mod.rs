@@ -52,6 +52,9 @@ crate::planted_bugs! {
 /// The time without a poll after which the others take over from an owner.
 pub const OWNER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The default of [`StoreReplica::with_poll_interval`].
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Work for the shell. It reports the result of each task to [`StoreReplica::finished`], within a limited time.
 #[derive(Clone, Debug)]
 pub enum Task {
@@ -80,6 +83,7 @@ pub struct Start<M: StateMachine> {
 pub struct StoreReplica<M: StateMachine> {
     group: Group<M>,
     timeout: Duration,
+    poll_interval: Duration,
     /// This process, as the next poll describes it.
     me: Process,
     /// The mark of the last applied entry.
@@ -147,6 +151,7 @@ impl<M: StateMachine> StoreReplica<M> {
         Ok(Self {
             group,
             timeout: start.timeout,
+            poll_interval: POLL_INTERVAL,
             me: start.process,
             last_mark: last_mark.unwrap_or_default(),
             unsettled: None,
@@ -169,6 +174,13 @@ impl<M: StateMachine> StoreReplica<M> {
             tasks: Vec::new(),
             status: None,
         })
+    }
+
+    /// Sets the longest pause between two fetches from the inbox. The polls have this interval too, as far as the timeout allows.
+    #[must_use]
+    pub fn with_poll_interval(mut self, interval: Duration) -> Self {
+        self.poll_interval = interval;
+        self
     }
 
     /// Accepts an input. Those that only Raft needs are ignored. After [`Input::Transfer`], the process never owns the log again.

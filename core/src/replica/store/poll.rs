@@ -9,8 +9,9 @@ use crate::planted;
 use crate::replica::{Member, Members, Output, PeerReport};
 use crate::types::{ClockReading, FencingToken, LogIndex, LogTime, MonoInstant};
 
-/// The number of polls within the timeout of an owner.
-const POLLS_PER_TIMEOUT: u32 = 10;
+/// The number of polls within the timeout of an owner. An owner steps down after three quarters of it, so it survives one failed poll.
+const POLLS_MIN: u32 = 4;
+const POLLS_MAX: u32 = 10;
 
 /// A poll returns this many times the bytes of an append message of Raft.
 const MESSAGES_PER_POLL: u64 = 4;
@@ -38,7 +39,8 @@ impl<M: StateMachine> StoreReplica<M> {
         if self.polling.is_some() || now.mono < self.next_poll {
             return;
         }
-        self.next_poll = now.mono + self.timeout / POLLS_PER_TIMEOUT;
+        let (shortest, longest) = (self.timeout / POLLS_MAX, self.timeout / POLLS_MIN);
+        self.next_poll = now.mono + self.poll_interval.clamp(shortest, longest);
         // New values stay in memory until a snapshot has them.
         let has_room = self.group.log_bytes < self.group.config.log_bytes_max;
         // A process whose snapshots fail must not keep the store from trimming.

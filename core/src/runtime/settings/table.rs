@@ -154,6 +154,8 @@ settings! {
     store: Option<StoreUrl> { "QUORATE_STORE" "URL" Fallback::None, SERVE | CLIENT }
     /// file with the password of the store
     store_password_file: Option<PathBuf> { "QUORATE_STORE_PASSWORD_FILE" "FILE" Fallback::None, SERVE | CLIENT }
+    /// longest pause between two searches for jobs from SQL in the store, from 10 to 60000 (work queue)
+    store_poll_ms: Millis { "QUORATE_STORE_POLL_MS" "MS" Fallback::Text("100"), SERVE }
     /// file with the bearer tokens that the API accepts, one per line, at most two
     token_file: Option<PathBuf> { "QUORATE_TOKEN_FILE" "FILE" Fallback::None, SERVE }
     /// file in TOML with the clients of the API, their tokens or certificates, and their roles
