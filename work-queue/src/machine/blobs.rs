@@ -291,7 +291,7 @@ impl QueueStateMachine {
         }
     }
 
-    pub(super) fn blob_store_view(&self, names: &[Arc<str>], now: LogTime) -> BlobStoreView {
+    pub(crate) fn blob_store_view(&self, names: &[Arc<str>], now: LogTime) -> BlobStoreView {
         let states = names.iter().map(|name| self.folder_state(name, now));
         BlobStoreView {
             cluster_id: "".into(),

@@ -4,7 +4,7 @@
 use crate::blobs::Blobs;
 use crate::node::QueueNode;
 use crate::queue::Queue;
-use crate::service::{QueueService as _, Retrying};
+use crate::service::Retrying;
 use quorate_core::types::LogTime;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,12 @@ pub(super) async fn run(node: QueueNode, blobs: Blobs) {
     let mut last_try: Option<Instant> = None;
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        if !node.cluster().await.is_ok_and(|info| info.leads()) {
-            continue;
-        }
-        let Ok(view) = queue.blob_store().await else {
+        // A query would cost a transaction in each second if the log is in a database.
+        let view = node.observe(|group, now| {
+            let (_, time) = group.leading(now)?;
+            Some(group.machine().blob_store_view(&[], time))
+        });
+        let Some(view) = view.await.flatten() else {
             continue;
         };
         let interval_ms = view.settings.interval_ms;
