@@ -52,3 +52,12 @@ pub const REPLACE_NODE: &str = "do not edit the data directory, and keep it; if 
     with another, empty directory, and admit it with `quorate cluster replace` (see docs/troubleshooting.md)";
 /// The memory of a node.
 pub const MEMORY_BYTES: Setting = Setting("QUORATE_MEMORY_BYTES", "NodeConfig::memory_bytes");
+/// The state of a queue whose database may be a copy. A ready process begins its reason with this text, by which the hints of all
+/// versions recognize that state.
+#[doc(hidden)]
+pub const COPIED_STORE: &str =
+    "the queue was copied or moved from another database, so it deletes no blobs and no backups";
+/// The remedy for that state.
+#[doc(hidden)]
+pub const DECLARE_STORE: &str = "run `quorate store declare copy` on this database, or `quorate store declare original` if it \
+    replaces the other one";

@@ -42,6 +42,13 @@ impl<M: StateMachine> Node<M> {
             .await
     }
 
+    /// Whether this node may delete the files that belong to the ID of its cluster. It may not while its store can be a copy.
+    #[doc(hidden)]
+    pub async fn is_original(&self) -> bool {
+        let read = |engine: &Engine<M>, _: ClockReading| matches!(engine, Engine::Store(it) if it.is_original());
+        self.shared.store.is_none() || self.inspect_engine(read).await == Some(true)
+    }
+
     pub(super) async fn inspect_engine<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Engine<M>, ClockReading) -> T + Send + 'static,

@@ -379,6 +379,13 @@ pub trait StateMachine: Sized + Send + 'static {
         Vec::new()
     }
 
+    /// Whether the reply to a command can permit the deletion of files that belong to the ID of the cluster. A copy of a store
+    /// rejects such a command before it is logged.
+    #[doc(hidden)]
+    fn deletes_files(_: &Self::Command) -> bool {
+        false
+    }
+
     /// Returns the checked command of a row at this machine level. Only the leader calls this.
     #[doc(hidden)]
     fn command_of_row(_: &InboxRow, _level: u16) -> Result<Self::Command, Error> {

@@ -208,6 +208,7 @@ impl Tables {
             snapshot: snapshot.map(|it| it.position.index).unwrap_or_default(),
             snapshot_bytes: snapshot.map_or(0, |it| it.rows_bytes),
             rejected_rows: self.inbox.values().filter(|it| it.reason.is_some()).count() as u64,
+            is_copy: false,
         };
         let aged = |(process, seen_ms): &(Process, u64)| {
             (

@@ -124,6 +124,10 @@ impl StateMachine for QueueStateMachine {
         renewal.number == 0
     }
 
+    fn deletes_files(command: &Command) -> bool {
+        matches!(command, Command::CollectBlobs { .. })
+    }
+
     fn growth(command: &Command) -> Growth {
         command.growth()
     }

@@ -30,6 +30,7 @@ pub(super) async fn run(node: QueueNode, blobs: Blobs) {
         };
         let interval_ms = view.settings.interval_ms;
         if interval_ms == 0
+            || !node.is_original().await
             || !is_due(&node, view.measured, interval_ms).await
             || last_try.is_some_and(|at| at.elapsed() < Duration::from_millis(interval_ms))
         {

@@ -171,6 +171,7 @@ areas! {
         Gauge, "quorate_blobs_deleted_files" [] "Files that the last cleanup has deleted." "None.";
         Gauge, "quorate_blobs_deleted_bytes" [] "Size of the files that the last cleanup has deleted." "None.";
         Gauge, "quorate_blobs_cleanup_timestamp_seconds" [] "Unix time at which the last cleanup of files ended, or 0." "If the highest value of all nodes is old, set `QUORATE_BLOBS` on the servers, and read the log of the leader.";
+        Gauge, "quorate_store_is_copy" [] "1 if the queue in PostgreSQL was copied or moved, and therefore deletes no blobs and no backups." "Run `quorate store declare`.";
         Gauge, "quorate_store_rejected_rows" [] "Rows of `enqueue()` in PostgreSQL that the queue has rejected, up to 10,000." "Read the view `rejected` in the schema of the queue.";
         Counter, "quorate_store_reloads_total" [listed("cause", &["behind", "lost_commits", "damaged_cache"])] "Times that this process has discarded its state and loaded it from PostgreSQL again." "Lost commits: acknowledged writes may be gone. Give the database a synchronous standby.";
     }

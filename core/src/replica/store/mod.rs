@@ -26,10 +26,11 @@ use super::group::{ForLog, Group, RestoredState, SpaceReport};
 use super::input::Input;
 use super::members::Members;
 use super::output::{Output, Status};
-use super::request::Response;
+use super::request::{Request, Response};
 use crate::error::Error;
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
+use crate::standalone::{COPIED_STORE, DECLARE_STORE};
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use inbox::Inbox;
 use owner::Ownership;
@@ -199,6 +200,14 @@ impl<M: StateMachine> StoreReplica<M> {
             }
             Input::Request {
                 id,
+                request: Request::Execute(op),
+                ..
+            } if self.head.is_copy && self.ownership.is_some() && M::deletes_files(&op.command) => {
+                self.group
+                    .respond(id, Err(Error::forbidden(copy_warning())));
+            }
+            Input::Request {
+                id,
                 request,
                 wait_until,
             } => match self.group.request(id, request, wait_until) {
@@ -282,6 +291,11 @@ impl<M: StateMachine> StoreReplica<M> {
         self.stale
     }
 
+    /// Whether the last poll has shown that the log is no [copy](Head::is_copy).
+    pub fn is_original(&self) -> bool {
+        self.contact.is_some() && !self.group.halted && self.stale.is_none() && !self.head.is_copy
+    }
+
     /// Returns the last applied entry.
     pub fn position(&self) -> Position {
         Position {
@@ -326,6 +340,7 @@ impl<M: StateMachine> StoreReplica<M> {
             &[],
             self.head.rejected_rows as f64,
         );
+        scrape.add("quorate_store_is_copy", &[], f64::from(self.head.is_copy));
         self.group.add_metrics(&mut scrape);
         scrape
     }
@@ -366,15 +381,22 @@ impl<M: StateMachine> StoreReplica<M> {
             ready: obstacle.is_none(),
             ..self.group.status()
         };
-        let reason = obstacle.unwrap_or_else(|| match self.head.rejected_rows {
-            0 => String::new(),
-            rows => format!("rejected rows of enqueue() in the database: {rows}; its view `rejected` has the reasons"),
-        });
+        let reason = obstacle.unwrap_or_else(|| self.problems());
         let new = Some((status.clone(), reason));
         if self.status != new {
             self.status = new;
             self.group.out.push(Output::Status(status));
         }
+    }
+
+    /// Returns what needs attention although the process is ready, or an empty text.
+    fn problems(&self) -> String {
+        let rows = self.head.rejected_rows;
+        let rejected = (rows > 0).then(|| {
+            format!("rejected rows of enqueue() in the database: {rows}; its view `rejected` has the reasons")
+        });
+        let copied = self.head.is_copy.then(copy_warning);
+        Vec::from_iter(copied.into_iter().chain(rejected)).join("; ")
     }
 
     /// Returns the reason why the process cannot serve requests, if there is one.
@@ -403,6 +425,10 @@ impl<M: StateMachine> StoreReplica<M> {
             }
         }
     }
+}
+
+fn copy_warning() -> String {
+    format!("{COPIED_STORE}; {DECLARE_STORE}")
 }
 
 /// Returns the error for a request that changes the members or the leader.

@@ -102,6 +102,9 @@ impl<M: StateMachine> StoreReplica<M> {
             });
             return self.step_down(now, None);
         }
+        if poll.head.is_copy && !self.head.is_copy {
+            tracing::warn!("{}", super::copy_warning());
+        }
         self.head = poll.head;
         self.group.store_clock = Some((now.mono, poll.time_ms));
         self.learn_processes(now, poll.processes);

@@ -143,6 +143,8 @@ pub struct Head {
     pub snapshot_bytes: u64,
     /// The number of rejected rows in the inbox. A store may stop counting at some large number.
     pub rejected_rows: u64,
+    /// Whether the log is not in the place that it records. Another log may then have the same ID, and so the same blobs and backups.
+    pub is_copy: bool,
 }
 
 /// The reply to [`Call::Poll`]. The head and the entries are from one moment.

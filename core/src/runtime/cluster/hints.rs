@@ -5,6 +5,7 @@ use crate::runtime::dashboard::Number as _;
 use crate::runtime::monitor::{
     Hint, History, MINUTE_MS, MINUTES, Sample, Series, SeriesKey, last, median,
 };
+use crate::standalone::{COPIED_STORE, DECLARE_STORE};
 use quorate_proto::cluster as pb;
 
 pub(super) const KINDS: &[&str] = &[
@@ -14,6 +15,7 @@ pub(super) const KINDS: &[&str] = &[
     "state_memory",
     "damaged_blocks",
     "rejected_rows",
+    "copied_store",
 ];
 
 /// A disk is slow if, in each of the last minutes, its writes took a multiple of the usual time and at least `SLOW_US_MIN`.
@@ -72,6 +74,7 @@ pub fn usage_hints(cluster: &pb::GetResponse) -> Vec<Hint> {
         room(cluster, usage),
         state_memory(cluster, usage),
         rejected_rows(cluster),
+        copied_store(cluster),
     ];
     let mut hints = Vec::from_iter(own.map(|hint| ("cluster".to_owned(), hint)));
     for member in &cluster.members {
@@ -92,8 +95,8 @@ pub fn usage_hints(cluster: &pb::GetResponse) -> Vec<Hint> {
     found.collect()
 }
 
-/// These rows are the only problem that a ready owner of a store reports.
-fn rejected_rows(cluster: &pb::GetResponse) -> Option<Hint> {
+/// Returns the problems of the ready owner of a store. It reports first that the store is a copy, and then the rejected rows.
+fn store_problems(cluster: &pb::GetResponse) -> Option<&str> {
     let owner = cluster
         .members
         .iter()
@@ -101,11 +104,28 @@ fn rejected_rows(cluster: &pb::GetResponse) -> Option<Hint> {
     let state = owner
         .state
         .as_ref()
-        .filter(|it| it.ready && !it.reason.is_empty());
-    state.filter(|_| !cluster.store.is_empty()).map(|state| Hint {
+        .filter(|it| it.ready && !cluster.store.is_empty())?;
+    Some(state.reason.as_str())
+}
+
+fn copied_store(cluster: &pb::GetResponse) -> Option<Hint> {
+    let is_copy = store_problems(cluster)?.starts_with(COPIED_STORE);
+    is_copy.then(|| Hint {
+        kind: "copied_store",
+        problem: "may be a copy of another queue".to_owned(),
+        detail: format!("It reports that {COPIED_STORE}."),
+        remedy: DECLARE_STORE,
+        ..Hint::default()
+    })
+}
+
+fn rejected_rows(cluster: &pb::GetResponse) -> Option<Hint> {
+    let problems = store_problems(cluster)?;
+    let rows = &problems[problems.find("rejected rows")?..];
+    Some(Hint {
         kind: "rejected_rows",
         problem: "has rejected jobs from SQL".to_owned(),
-        detail: format!("It reports {}.", state.reason),
+        detail: format!("It reports {rows}."),
         remedy: "rows with a `due_at` are offered again; correct the others and set their `due_at` to now(), or delete them",
         ..Hint::default()
     })
@@ -385,6 +405,31 @@ mod tests {
             found(8, Some(0)),
             "rejects new jobs, because a disk is full. The payloads take 8 GiB, and no more can be stored. Node 2 has the least free space, 512 MiB."
         );
+    }
+
+    #[test]
+    fn a_copy_and_rejected_rows_have_separate_hints() {
+        let kinds = |reason: &str| {
+            let owner = pb::Member {
+                state: Some(pb::NodeState {
+                    ready: true,
+                    reason: reason.to_owned(),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let cluster = pb::GetResponse {
+                members: vec![owner],
+                store: "PostgreSQL".to_owned(),
+                ..Default::default()
+            };
+            Vec::from_iter(usage_hints(&cluster).iter().map(|it| it.kind))
+        };
+        let rows = "rejected rows of enqueue() in the database: 1";
+        assert_eq!(kinds(rows), ["rejected_rows"]);
+        assert_eq!(kinds(COPIED_STORE), ["copied_store"]);
+        let both = format!("{COPIED_STORE}; {rows}");
+        assert_eq!(kinds(&both), ["rejected_rows", "copied_store"]);
     }
 
     #[test]
