@@ -85,12 +85,15 @@ impl Scheduler {
         cluster: ClusterId,
     ) -> Result<Duration, Error> {
         let every = self.schedule.every;
-        let prefix = file::prefix(M::NAME, cluster);
+        let id = node.backup_id(cluster).await;
+        // A store that may be a copy removes nothing.
+        let may_remove = id == cluster;
+        let prefix = file::prefix(M::NAME, id);
         let time_of = |name: &str| {
             let name = name.strip_suffix(PARTIAL).unwrap_or(name);
             Some(file::split_name(name).filter(|it| it.0 == prefix)?.1)
         };
-        let names = self.list(&prefix).await?.into_iter();
+        let names = self.list(&prefix, may_remove).await?.into_iter();
         let mut earlier = Vec::from_iter(names.filter_map(|name| Some((time_of(&name)?, name))));
         earlier.sort();
         let (partial, complete): (Vec<_>, _) =
@@ -109,22 +112,25 @@ impl Scheduler {
         if let Some(age) = ages.min().filter(|age| *age < every) {
             return Ok(every - age);
         }
-        if let Some(folder) = &self.folder {
+        if may_remove && let Some(folder) = &self.folder {
             let is_abandoned =
                 |name: &str| time_of(name).is_some_and(|it| age(it) > UPLOAD_ABANDONED_AFTER);
             // A failure is ignored, because the permission to list uploads is optional.
             let _ = folder.bucket.discard_uploads(&prefix, &is_abandoned).await;
         }
         let saved = self.save(node.take_backup(None).await?).await;
-        if saved.as_ref().is_err_and(|it| it.code == Code::DataLost) {
+        let may_remove = may_remove && node.is_original().await;
+        if may_remove && saved.as_ref().is_err_and(|it| it.code == Code::DataLost) {
             self.remove_oldest(&partial, now_ms).await?;
         }
         let (path, header) = saved?;
         metrics::gauge!("quorate_backup_last_timestamp_seconds").set(header.time.0 as f64 / 1000.0);
         tracing::info!(file = %path.display(), index = header.index.0, "backup stored");
-        self.remove_oldest(&complete, now_ms).await?;
-        for (_, name) in &partial {
-            self.remove(name).await?;
+        if may_remove {
+            self.remove_oldest(&complete, now_ms).await?;
+            for (_, name) in &partial {
+                self.remove(name).await?;
+            }
         }
         Ok(Duration::ZERO)
     }
@@ -147,10 +153,10 @@ impl Scheduler {
     }
 
     /// Returns at least the names that begin with `prefix`.
-    async fn list(&self, prefix: &str) -> Result<Vec<String>, Error> {
+    async fn list(&self, prefix: &str, may_remove: bool) -> Result<Vec<String>, Error> {
         match &self.folder {
             Some(folder) => folder.bucket.list(prefix).await,
-            None => scan(&self.schedule.dir)
+            None => scan(&self.schedule.dir, may_remove)
                 .await
                 .map_err(|it| self.failed(&it)),
         }
@@ -174,15 +180,17 @@ impl Scheduler {
     }
 }
 
-/// Returns the names of the complete files in a directory. Removes abandoned files.
-async fn scan(dir: &Path) -> io::Result<Vec<String>> {
+/// Returns the names of the complete files in a directory. Removes abandoned files if it may.
+async fn scan(dir: &Path, may_remove: bool) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     let mut entries = fs::read_dir(dir).await?;
     while let Some(entry) = entries.next_entry().await? {
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with(INCOMPLETE) {
             let modified = entry.metadata().await.and_then(|file| file.modified());
-            if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
+            if may_remove
+                && modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER))
+            {
                 // A failure is ignored, because the file may belong to another user.
                 let _ = fs::remove_file(entry.path()).await;
             }

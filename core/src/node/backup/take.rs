@@ -13,7 +13,7 @@ use crate::node::any_disk::AnyDisk;
 use crate::node::handle::unexpected_response;
 use crate::replica::{Request, Response, SnapshotMeta};
 use crate::service::BackupStream;
-use crate::types::{LogIndex, LogTime};
+use crate::types::{ClusterId, LogIndex, LogTime};
 use crate::value::Ranges;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -41,6 +41,9 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// The time for which a backup waits for a repair that is in progress, and the pause between two looks at it.
 const REPAIR_WAIT: Duration = Duration::from_secs(10);
 const REPAIR_PAUSE: Duration = Duration::from_millis(100);
+
+/// The first digits of the ID in the backups of a store that may be a copy, by which operators recognize them.
+const PROVISIONAL: u128 = 0xcccc_cccc << 96;
 
 /// The chunks of a backup. An empty chunk marks the end.
 type Chunks = mpsc::Sender<Result<Bytes, Error>>;
@@ -90,6 +93,17 @@ fn unreadable(error: &LogError) -> Error {
 }
 
 impl<M: StateMachine> Node<M> {
+    /// Returns the ID for the backups of this cluster. A store that may be a copy has a provisional one, which depends on its name.
+    /// The clients and servers of all versions therefore keep its backups apart from those of the original and of other copies.
+    pub(super) async fn backup_id(&self, cluster: ClusterId) -> ClusterId {
+        if self.is_original().await {
+            return cluster;
+        }
+        let name = self.shared.store.as_deref().unwrap_or_default();
+        let place = u128::from(crc32fast::hash(name.as_bytes()));
+        ClusterId(PROVISIONAL | ((cluster.0 >> 32) ^ place))
+    }
+
     /// Takes a backup for a client.
     pub(in crate::node) async fn backup_for_client(&self) -> Result<BackupStream, Error> {
         let permit = Arc::clone(&self.shared.backups.clients).try_acquire_owned().map_err(|_| {
@@ -148,9 +162,10 @@ impl<M: StateMachine> Node<M> {
             true => String::new(),
             false => self.owners_of(omitted).await,
         };
+        let cluster = self.backup_id(meta.cluster).await;
         let header = BackupHeader {
             pattern: M::NAME.to_owned(),
-            cluster: meta.cluster,
+            cluster,
             index: meta.index,
             term: meta.term,
             time,
