@@ -40,8 +40,8 @@ pub(crate) fn read<T>(
     }
 }
 
-/// An outage has its own exit code, so that a script does not mistake it for a bad backup.
-fn failure_of(error: &Error) -> Failure {
+/// An outage has its own exit code, so that a script does not mistake it for a bad backup or setting.
+pub(crate) fn failure_of(error: &Error) -> Failure {
     match error.outcome {
         Kind::Rejected => Failure::config(&error.detail),
         Kind::Retryable | Kind::Unknown => Failure::temporary(&error.detail),

@@ -127,7 +127,7 @@ pub(super) struct UnsafeRecover {
 }
 
 /// Parses a value as a server does, so that both use the same directory.
-fn setting<T: Value>(text: &str) -> Result<T, String> {
+pub(super) fn setting<T: Value>(text: &str) -> Result<T, String> {
     match &*without_line_end(text)? {
         "" => Err("the value is empty".to_owned()),
         text => T::parse(text),

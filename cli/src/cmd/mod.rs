@@ -27,6 +27,8 @@ mod scatter;
 mod schedule;
 mod sharing;
 mod source;
+#[cfg(feature = "postgres")]
+mod store;
 mod submit;
 mod watch_dir;
 mod why;
@@ -60,6 +62,8 @@ pub(crate) enum Command {
     Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
+    #[cfg(feature = "postgres")]
+    Store(store::Store),
     #[cfg(feature = "kubernetes")]
     Kubernetes(kubernetes::Kubernetes),
     Scatter(scatter::Scatter),
@@ -90,6 +94,8 @@ impl Command {
             Self::WatchDir(watcher) => watcher.run(),
             Self::Election(election) => election.run(output),
             Self::Cluster(cluster) => cluster.run(output),
+            #[cfg(feature = "postgres")]
+            Self::Store(store) => store.run(output),
             #[cfg(feature = "kubernetes")]
             Self::Kubernetes(kubernetes) => kubernetes.run(output),
             Self::Scatter(scatter) => block_on(scatter.run(output)),

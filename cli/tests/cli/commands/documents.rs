@@ -134,6 +134,7 @@ impl Session {
             cluster certs --dir certs --cluster c --nodes 1",
             self.dev.ops
         ));
+        assert!(self.run("store schema")["sql"].is_string());
         self.run("man pages");
         let page = std::fs::read_to_string(self.dev.path("pages/quorate-jobs-list.1")).unwrap();
         assert!(page.contains(r"\-\-state"), "{page}");
@@ -231,6 +232,9 @@ impl Session {
 /// The commands that the Helm chart runs. They report in the log of their container.
 const HOOKS: &str = "kubernetes check,kubernetes install,kubernetes restore,kubernetes secrets";
 
+/// These need PostgreSQL, so the tests of the stores check their documents.
+const IN_STORE: &str = "store declare";
+
 /// Returns the commands that have no subcommands, from the page that is generated from their definitions.
 fn all_commands() -> BTreeSet<&'static str> {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md"));
@@ -272,7 +276,7 @@ fn each_command_prints_one_json_document() {
     assert_eq!(
         unchecked,
         BTreeSet::from_iter(
-            [SERVICES, STREAMS, HOOKS]
+            [SERVICES, STREAMS, HOOKS, IN_STORE]
                 .into_iter()
                 .flat_map(|it| it.split(','))
         )
