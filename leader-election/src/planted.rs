@@ -13,5 +13,7 @@ quorate_core::planted_bugs! {
         TokenOfAnotherLeader,
         /// P11: a campaign keeps waiting after a leadership that it has never observed as valid.
         UnobservedEndIgnored,
+        /// P11: a process exits while another task still writes its release to a store.
+        ExitBeforeRelease,
     }
 }

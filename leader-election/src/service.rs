@@ -116,4 +116,9 @@ pub trait ElectionService: Send + Sync + 'static {
     fn writes_renewals(&self) -> bool {
         false
     }
+
+    /// Waits until the end of each leadership that has ended here is durable, so that the process can exit. The caller limits the
+    /// wait. A cluster has nothing to wait for, because it reports only what it has committed.
+    #[doc(hidden)]
+    async fn flush(&self) {}
 }

@@ -28,13 +28,23 @@ def agreed_leader(space: Namespace) -> tuple[str, int] | None:
     return leaders[0], answers[leaders[0]]["fencing_token"]
 
 
+def holders_since(space: Namespace, version: str) -> list[str]:
+    """Returns the holder after each write of the Lease since a version. It is empty after a release."""
+    leases = f"/apis/coordination.k8s.io/v1/namespaces/{space.name}/leases"
+    events = run("kubectl", "get", "--raw", f"{leases}?watch=true&resourceVersion={version}&timeoutSeconds=3")
+    return [json.loads(event)["object"]["spec"].get("holderIdentity", "") for event in events.splitlines()]
+
+
 def hand_over(space: Namespace) -> None:
-    """Deletes the pod of the leader, and checks its successor."""
+    """Deletes the pod of the leader, and checks that it releases the Lease to a successor."""
     first, token = until("a leader", lambda: agreed_leader(space))
+    version = space.get("lease", "app")["metadata"]["resourceVersion"]
     begin = time.monotonic()
     space.kubectl("delete", "pod", first, "--wait=false")
     until("another holder", lambda: space.get("lease", "app")["spec"].get("holderIdentity") not in (first, "", None))
     print(f"   another pod holds the Lease {time.monotonic() - begin:.1f} s after the deletion", flush=True)
+    holders = holders_since(space, version)
+    assert next(it for it in holders if it != first) == "", f"the Lease has expired without a release: {holders}"
     second, next_token = until("another leader", lambda: agreed_leader(space))
     assert second != first and next_token > token, (first, token, second, next_token)
 

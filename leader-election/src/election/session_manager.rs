@@ -7,6 +7,7 @@
 use super::session::{Key, Session};
 use crate::machine::{Command, OpenedSession, SessionId};
 use crate::observe::{self, ClusterProbe};
+use crate::planted::{self, Bug};
 use crate::service::{ElectionService, Observation, RequestContext, with_timeout};
 use quorate_core::background::{self, RuntimeMonitor};
 use quorate_core::clock;
@@ -18,10 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The timeout of the request that closes a session.
+/// The timeout of the request that closes a session, and of the wait for releases before an exit.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The session that one `Election` handle and its clones use for their campaigns. Dropping this value stops the renewals, and
@@ -232,5 +233,18 @@ impl SessionManager {
         let all = self.all();
         // A session that cannot be closed expires.
         futures::future::join_all(all.iter().map(|session| self.close(session))).await;
+        self.flush().await;
+    }
+
+    /// Waits for the releases that a store has yet to write. Closing all sessions does not cover them, because a session may just
+    /// have expired, or another task may have closed it.
+    pub(crate) async fn flush(&self) {
+        if !planted::is_active(Bug::ExitBeforeRelease)
+            && timeout(CLOSE_TIMEOUT, self.service.flush()).await.is_err()
+        {
+            tracing::warn!(
+                "the store has not confirmed a release; the next leader may have to wait for one TTL"
+            );
+        }
     }
 }

@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -32,6 +32,8 @@ pub(super) struct Driver {
     state: Mutex<State>,
     /// When the rules need the next tick.
     due: watch::Sender<Option<MonoInstant>>,
+    /// Notified after each input.
+    stepped: Notify,
 }
 
 struct State {
@@ -62,6 +64,7 @@ impl Driver {
                 followed: HashMap::new(),
             }),
             due,
+            stepped: Notify::new(),
         });
         driver.runtime.spawn(tick(Arc::downgrade(&driver), ticks));
         driver
@@ -104,12 +107,24 @@ impl Driver {
         lock(&self.state).rules.rejection(election)
     }
 
+    /// Waits until no election is [unreleased](Elections::unreleased).
+    pub(super) async fn flush(&self) {
+        loop {
+            let stepped = self.stepped.notified();
+            if lock(&self.state).rules.unreleased().next().is_none() {
+                return;
+            }
+            stepped.await;
+        }
+    }
+
     fn step(self: &Arc<Self>, input: Input) {
         let mut state = lock(&self.state);
         // The clock is read under the lock, so that the time of the rules never goes back.
         let (outputs, due) = state.rules.step(clock::now(), input);
         self.due
             .send_if_modified(|known| std::mem::replace(known, due) != due);
+        self.stepped.notify_waiters();
         for output in outputs {
             match output {
                 Output::Send {

@@ -7,6 +7,8 @@
 mod driver;
 pub mod rules;
 mod service;
+#[cfg(all(test, feature = "testing"))]
+mod tests;
 
 pub use service::StoreService;
 

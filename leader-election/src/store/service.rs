@@ -213,6 +213,10 @@ impl ElectionService for StoreService {
     fn writes_renewals(&self) -> bool {
         true
     }
+
+    async fn flush(&self) {
+        self.driver.flush().await;
+    }
 }
 
 struct Observer {

@@ -125,6 +125,7 @@ impl SidecarService {
             // If this fails, the session expires.
             let _ = self.sessions.close(&session).await;
         }
+        self.sessions.flush().await;
     }
 
     /// If a command of the application ends a session, a candidacy or a leadership, ends the affected leases locally. This must

@@ -176,6 +176,15 @@ impl Elections {
         self.contenders.get(election)?.rejection(0).cloned()
     }
 
+    /// Returns the elections that all candidates of this process have left, and whose records may not show that yet.
+    pub(super) fn unreleased(&self) -> impl Iterator<Item = &Name> {
+        let left = self.contenders.iter().filter(move |(name, it)| {
+            !self.mirror.machine.has_own_candidates(name)
+                && !it.is_settled(self.now.mono, &self.wishes(name, it))
+        });
+        left.map(|(name, _)| name)
+    }
+
     fn next_number(&mut self) -> u64 {
         self.number += 1;
         self.number

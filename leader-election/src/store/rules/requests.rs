@@ -292,13 +292,8 @@ impl Elections {
             Command::OpenSession { .. } => Vec::new(),
             Command::CloseSession { session } => {
                 // The process may exit after the response, so this also waits for the releases of candidates that have just left.
-                let is_left = |(name, it): &(&Name, &Contender)| {
-                    !self.mirror.machine.has_own_candidates(name)
-                        && !it.is_settled(self.now.mono, &self.wishes(name, it))
-                };
-                let left = self.contenders.iter().filter(is_left).map(|it| it.0);
                 let own = self.mirror.machine.elections_of(*session);
-                Vec::from_iter(own.chain(left).cloned())
+                Vec::from_iter(own.chain(self.unreleased()).cloned())
             }
             command => Vec::from_iter(command.election().cloned()),
         };

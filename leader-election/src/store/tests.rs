@@ -1,0 +1,139 @@
+//! Proves how a process starts, continues and exits with a store that is slow or rejects calls. The time is virtual.
+
+use crate::Election;
+use async_trait::async_trait;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use quorate_core::error::{Code, Error};
+use quorate_core::store::{Claim, LeaseStore, Record, Stored, Versions};
+use quorate_core::types::Name;
+use quorate_core::{clock, lock};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+const LATENCY: Duration = Duration::from_millis(10);
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A store with one record.
+#[derive(Default)]
+struct Store(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    stored: Option<Stored>,
+    calls: u64,
+    silent_until: Option<Instant>,
+    /// The error of all calls.
+    error: Option<Code>,
+    write_error: Option<Code>,
+}
+
+impl Store {
+    fn start() -> Arc<Self> {
+        clock::use_tokio_time();
+        Arc::default()
+    }
+
+    fn process(self: &Arc<Self>) -> Election {
+        Election::from_store(Arc::<Self>::clone(self))
+    }
+
+    fn claim(&self) -> Claim {
+        lock(&self.0).stored.clone().unwrap().record.claim
+    }
+}
+
+fn fail(code: Option<Code>) -> Result<(), Error> {
+    code.map_or(Ok(()), |code| Err(Error::new(code, "the cause")))
+}
+
+#[async_trait]
+impl LeaseStore for Store {
+    fn poll_interval(&self) -> Duration {
+        Duration::from_millis(500)
+    }
+
+    async fn ping(&self) -> Result<(), Error> {
+        let silent_until = lock(&self.0).silent_until;
+        sleep_until(silent_until.unwrap_or_else(Instant::now)).await;
+        sleep(LATENCY).await;
+        let mut state = lock(&self.0);
+        state.calls += 1;
+        fail(state.error)
+    }
+
+    async fn get(&self, _: &Name) -> Result<Option<Stored>, Error> {
+        self.ping().await?;
+        Ok(lock(&self.0).stored.clone())
+    }
+
+    async fn swap(
+        &self,
+        _: &Name,
+        expected: Option<&Stored>,
+        record: &Record,
+    ) -> Result<Option<Stored>, Error> {
+        self.ping().await?;
+        let mut state = lock(&self.0);
+        fail(state.write_error)?;
+        if state.stored.as_ref() != expected {
+            return Ok(None);
+        }
+        state.stored = Some(Stored {
+            record: record.clone(),
+            version: state.calls.to_string().into(),
+            context: "".into(),
+        });
+        Ok(state.stored.clone())
+    }
+
+    async fn watch(&self, _: &Name) -> Result<Versions, Error> {
+        Ok(stream::pending().boxed())
+    }
+
+    async fn list(
+        &self,
+        _: &str,
+        _: Option<&Name>,
+        _: usize,
+    ) -> Result<Vec<(Name, Record)>, Error> {
+        Ok(Vec::new())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_the_release_that_another_one_has_begun() {
+    let store = Store::start();
+    let process = store.process();
+    let _guard = process.campaign("e").await.unwrap();
+    assert!(process.shutdown().now_or_never().is_none());
+    process.shutdown().await;
+    assert_eq!(store.claim(), Claim::Vacant);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resignation_and_a_shutdown_end_while_the_store_is_silent() {
+    let store = Store::start();
+    let process = store.process();
+    let guard = process.campaign("e").await.unwrap();
+    lock(&store.0).silent_until = Some(Instant::now() + MINUTE);
+    // It counts as a success if the session expires first.
+    let _ = guard.resign().await;
+    process.shutdown().await;
+    assert!(matches!(store.claim(), Claim::Held(_)));
+}
+
+#[cfg(feature = "server")]
+#[tokio::test(start_paused = true)]
+async fn a_sidecar_waits_for_the_release_after_the_exit_of_its_application() {
+    let store = Store::start();
+    let names = (Name::new("e").unwrap(), Name::new("a").unwrap());
+    let service = store.process().service();
+    let (sidecar, _) = crate::server::Sidecar::simulated(service, names, super::TTL, None).unwrap();
+    sleep(MINUTE).await;
+    sidecar.report_exit();
+    sleep(LATENCY / 2).await;
+    assert!(matches!(store.claim(), Claim::Held(_)));
+    sidecar.stop().await;
+    assert_eq!(store.claim(), Claim::Vacant);
+}
