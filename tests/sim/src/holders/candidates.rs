@@ -25,6 +25,7 @@ pub(super) const COUNT_MAX: u64 = 4;
 pub(super) async fn library(host: Host) -> anyhow::Result<()> {
     let election = Election::from_service(host.elections());
     let election = election.candidate(&host.name())?.ttl(host.lease());
+    let first_holder = host.number();
     let is_patient = host.chance(700);
     let campaigns = async {
         loop {
@@ -43,7 +44,7 @@ pub(super) async fn library(host: Host) -> anyhow::Result<()> {
     if let Some(error) = host.stop.run_until_cancelled(campaigns).await {
         return Err(error.into());
     }
-    election.shutdown().await;
+    host.check_handover(first_holder, election.shutdown()).await;
     Ok(())
 }
 
@@ -161,15 +162,16 @@ pub(super) async fn sidecar(host: Host) -> anyhow::Result<()> {
     let hook = host.chance(700).then_some(hook);
     let (sidecar, router) = Sidecar::simulated(host.elections(), names, host.lease(), hook)?;
     let exits_first = host.chance(500);
+    let holder = host.number();
     let application = Application {
         host: host.clone(),
-        holder: host.number(),
+        holder,
         state: Mutex::default(),
     };
     let shutdown = async {
         host.stop.cancelled().await;
         if !exits_first {
-            sidecar.stop().await;
+            host.check_handover(holder, sidecar.stop()).await;
             sleep(host.lease()).await;
         }
     };
@@ -187,7 +189,11 @@ pub(super) async fn sidecar(host: Host) -> anyhow::Result<()> {
     drop(application);
     if exits_first {
         sidecar.report_exit();
-        sidecar.stop().await;
+        if host.has_store() {
+            // The sidecar begins the release before it is asked to stop.
+            host.pause(10).await;
+        }
+        host.check_handover(holder, sidecar.stop()).await;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use crate::{Rng, Violation};
 use axum::Router;
 use axum::body::Body;
 use http_body_util::BodyExt as _;
+use quorate_core::store::Stored;
 use quorate_core::{hash, lock};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ pub(super) struct Shared {
     pub(super) is_calm: bool,
     pub(super) leader_changes_at: Option<u64>,
     pub(super) network: Network,
+    /// The record of the election, if this seed uses a store.
+    pub(super) stored: Option<Stored>,
     pub(super) ledger: Ledger,
     pub(super) counts: BTreeMap<&'static str, u64>,
     pub(super) trace: u64,
@@ -31,7 +34,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(rng: Rng, faults: Faults) -> Self {
+    pub(super) fn new(rng: Rng, faults: Faults, stored: Option<Stored>) -> Self {
         Self {
             now: 0,
             rng,
@@ -39,6 +42,7 @@ impl Shared {
             is_calm: false,
             leader_changes_at: None,
             network: Network::default(),
+            stored,
             ledger: Ledger::default(),
             counts: BTreeMap::new(),
             trace: 0,

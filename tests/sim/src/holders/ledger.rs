@@ -88,6 +88,11 @@ impl Ledger {
         Ok(())
     }
 
+    /// Returns the holder that has acted with a token.
+    pub(super) fn holder(&self, subject: Subject, token: u64) -> Option<u64> {
+        self.holders.get(&subject)?.get(&token).copied()
+    }
+
     /// Records a job that a producer or a worker has seen.
     pub(super) fn job(&mut self, payload: u64, job: JobId) -> Result<(), Violation> {
         self.is_audited &= self.jobs.contains_key(&payload);

@@ -2,7 +2,7 @@
 //!
 //! They run their production code, each in a process with its own clock. Their service traits lead over a faulty network to
 //! a node in memory. An even seed simulates the work queue, and an odd one an election. The ledger records only what the
-//! applications see.
+//! applications see. Every fourth election uses a store instead of the node.
 //!
 //! The node is a single replica, which the other simulations replicate. A change of the leader is its restart, which has the same
 //! effects for a holder: the log remains, the timers and heartbeats of the old term are gone, and calls in flight get no response.
@@ -16,6 +16,7 @@ mod process;
 mod producers;
 mod server;
 mod services;
+mod store;
 mod workers;
 
 use super::{Options, Report, Rng};
@@ -147,10 +148,11 @@ impl World {
             _ => Pattern::Election,
         };
         let faults = Faults::draw(&mut rng);
+        let stored = (seed % 8 == 7).then(store::vacant);
         Self {
             server: Server::start(pattern, &mut rng, faults.lease_ms),
             slots: slots(pattern, &mut rng),
-            shared: Arc::new(Mutex::new(Shared::new(rng, faults))),
+            shared: Arc::new(Mutex::new(Shared::new(rng, faults, stored))),
         }
     }
 

@@ -14,6 +14,7 @@ use quorate_core::types::Name;
 use quorate_leader_election::machine as election;
 use quorate_leader_election::numbered;
 use quorate_leader_election::service::{ElectionService, Executed, Observation};
+use quorate_leader_election::store::StoreService;
 use quorate_work_queue::machine as queue;
 use quorate_work_queue::service::{QueueService, Retrying};
 use std::sync::Arc;
@@ -25,6 +26,9 @@ impl Host {
     }
 
     pub(super) fn elections(&self) -> Arc<dyn ElectionService> {
+        if self.has_store() {
+            return Arc::new(StoreService::new(Arc::new(self.clone())));
+        }
         Arc::new(Elections(self.clone(), SequenceNumbers::default()))
     }
 }
