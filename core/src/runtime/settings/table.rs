@@ -210,6 +210,8 @@ settings! {
     app_pid: Option<u32> { "QUORATE_APP_PID" "PID" Fallback::None, SERVE }
     /// URL that returns 2xx while the application is alive (election sidecar)
     app_health_url: Option<HttpUrl> { "QUORATE_APP_HEALTH_URL" "URL" Fallback::None, SERVE }
+    /// time in which app_health_url must respond; three failed checks in a row end a leadership (election sidecar)
+    app_health_timeout_ms: Millis { "QUORATE_APP_HEALTH_TIMEOUT_MS" "MS" Fallback::Text("1000"), SERVE }
     /// the application exits before the sidecar stops, so a closed app_health_url then ends its leadership at once (election sidecar)
     app_exits_first: bool { "QUORATE_APP_EXITS_FIRST" "BOOL" Fallback::Text("0"), SERVE }
     /// election in which the sidecar campaigns for the application, and whose leader / returns (election sidecar)

@@ -54,7 +54,7 @@ spec:
             - { name: QUORATE_STORE, value: kubernetes }
             - { name: QUORATE_ELECTION, value: app }
             - { name: QUORATE_CANDIDATE_ID, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            # The sidecar campaigns while this URL returns 2xx.
+            # The sidecar campaigns while this URL returns 2xx within QUORATE_APP_HEALTH_TIMEOUT_MS, by default 1000.
             - { name: QUORATE_APP_HEALTH_URL, value: "http://127.0.0.1:8080/healthz" }
             # If that port is closed when the sidecar stops, the next leader follows at once, and not after the TTL.
             - { name: QUORATE_APP_EXITS_FIRST, value: "1" }

@@ -23,13 +23,14 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use quorate_core::clock;
+use quorate_core::error::root_cause;
 use quorate_core::lock;
 use quorate_core::runtime::settings::HttpUrl;
 use quorate_core::runtime::{Failure, Settings};
 use quorate_core::system::ExitWatch;
 use quorate_core::types::{FencingToken, MonoInstant, Name};
 use rustix::process::{Pid, Signal, kill_process};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -37,10 +38,12 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-/// Time between two health checks, and the timeout of each.
+/// Time between two health checks.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The application is considered unhealthy after this number of failed checks in a row.
 const FAILURES_MAX: u32 = 3;
+/// The maximum number of different reasons that are logged until a health check succeeds.
+const LOGGED_MAX: usize = 8;
 
 /// The known state of the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +121,10 @@ impl AppMonitor {
                 "app_exits_first needs app_health_url, whose closed port confirms the exit",
             ));
         }
+        let limit = settings.app_health_timeout_ms.duration();
+        if limit.is_zero() {
+            return Err(Failure::config("app_health_timeout_ms must be at least 1"));
+        }
         let app = Arc::new(Self {
             streams: (!is_watched && !has_roles).then(Mutex::default),
             closed_at_exit: health.clone().filter(|_| settings.app_exits_first),
@@ -142,7 +149,7 @@ impl AppMonitor {
                 })?;
         }
         if let Some(health) = health {
-            tokio::spawn(Arc::clone(&app).check(health));
+            tokio::spawn(Arc::clone(&app).check(health, limit));
         }
         Ok(app)
     }
@@ -206,37 +213,58 @@ impl AppMonitor {
         }
     }
 
-    async fn call(&self, method: Method, uri: &Uri, body: String) -> bool {
+    /// Sends a request to the application. Returns the reason unless it responds with 2xx.
+    async fn call(&self, method: Method, uri: &Uri, body: String) -> Result<(), String> {
         let request = Request::builder()
             .method(method)
             .uri(uri)
             .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(VecDeque::from(body.into_bytes())));
-        let response = match request {
-            Ok(request) => self.http.request(request).await,
-            Err(_) => return false,
-        };
+            .body(Full::new(VecDeque::from(body.into_bytes())))
+            .map_err(|error| error.to_string())?;
+        let response = self.http.request(request).await;
         // The query string and the headers are not logged. They can contain secrets, and a client can turn this line on with
         // `PUT /v1/log`.
         let status = response.map(|response| response.status());
         tracing::debug!(?status, path = uri.path(), "the application responded");
-        status.is_ok_and(|status| status.is_success())
+        match status {
+            Ok(status) if status.is_success() => Ok(()),
+            Ok(status) => Err(format!("the status is {status}")),
+            Err(error) => Err(root_cause(&error)),
+        }
     }
 
-    async fn check(self: Arc<Self>, health: Uri) {
+    async fn check_once(&self, health: &Uri, limit: Duration) -> Result<(), String> {
+        let call = self.call(Method::GET, health, String::new());
+        timeout(limit, call).await.unwrap_or_else(|_| {
+            Err(format!(
+                "no response within {} ms; if the application needs longer, raise QUORATE_APP_HEALTH_TIMEOUT_MS",
+                limit.as_millis()
+            ))
+        })
+    }
+
+    /// Checks the health URL until the sidecar stops. A longer `limit` only delays the replacement of a hung application. It cannot
+    /// cause two leaders, because the application acts on its lease, and not on this proof.
+    async fn check(self: Arc<Self>, health: Uri, limit: Duration) {
         let mut failures = 0;
+        let mut logged = BTreeSet::new();
         let mut tick = tokio::time::interval(CHECK_EVERY);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !self.is_ending() {
             tick.tick().await;
-            let healthy = self.call(Method::GET, &health, String::new());
-            if timeout(CHECK_EVERY, healthy).await.unwrap_or(false) {
+            let Err(reason) = self.check_once(&health, limit).await else {
                 failures = 0;
+                logged.clear();
                 self.set(AppLiveness::Proven);
-            } else {
-                failures += 1;
-                if failures >= FAILURES_MAX {
-                    self.set(AppLiveness::Failing);
+                // Without a pause, the checks would occupy a slow application all the time.
+                tick.reset();
+                continue;
+            };
+            failures += 1;
+            if failures >= FAILURES_MAX {
+                self.set(AppLiveness::Failing);
+                if logged.len() < LOGGED_MAX && logged.insert(reason.clone()) {
+                    tracing::warn!(%reason, path = health.path(), "the health check fails, so the application cannot lead");
                 }
             }
         }
@@ -274,7 +302,11 @@ impl AppMonitor {
                         "fencing_token": token.0,
                         "drain_ms": crate::millis(within),
                     });
-                    self.call(Method::POST, uri, body.to_string()).await
+                    let called = self.call(Method::POST, uri, body.to_string()).await;
+                    if let Err(reason) = &called {
+                        tracing::warn!(%reason, path = uri.path(), "the drain request failed");
+                    }
+                    called.is_ok()
                 }
                 Some(DrainMethod::Signal(pid, signal)) => {
                     if let Err(error) = kill_process(*pid, *signal) {
@@ -361,4 +393,45 @@ fn open(pid: u32) -> Result<ExitWatch, Failure> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| failure(&"it is not a process ID"))?;
     ExitWatch::open(pid).map_err(|error| failure(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::routing::get;
+    use quorate_core::runtime::Pattern;
+    use quorate_core::runtime::settings::FlagValues;
+
+    #[tokio::test]
+    async fn a_health_check_waits_for_its_timeout_and_names_the_reason_of_a_failure() {
+        let slow = || tokio::time::sleep(Duration::from_millis(1_200));
+        let routes = axum::Router::new()
+            .route("/slow", get(slow))
+            .route("/hung", get(std::future::pending::<()>));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+        let url = format!("http://{address}/slow");
+        let start = |ms: &str| {
+            let variables = [
+                ("QUORATE_APP_HEALTH_URL", url.as_str()),
+                ("QUORATE_APP_HEALTH_TIMEOUT_MS", ms),
+            ];
+            let settings =
+                Settings::load_from(Pattern::LeaderElection, &FlagValues::new(), &variables);
+            AppMonitor::start(&settings.unwrap())
+        };
+        assert!(start("0").is_err());
+        let app = start("60000").unwrap();
+        let mut liveness = app.liveness();
+        liveness.changed().await.unwrap();
+        assert_eq!(*liveness.borrow(), AppLiveness::Proven);
+
+        for (path, ms, expected) in [("hung", 1, "TIMEOUT_MS"), ("missing", 60_000, "404")] {
+            let health: Uri = format!("http://{address}/{path}").parse().unwrap();
+            let checked = app.check_once(&health, Duration::from_millis(ms)).await;
+            let reason = checked.unwrap_err();
+            assert!(reason.contains(expected), "{reason}");
+        }
+    }
 }
