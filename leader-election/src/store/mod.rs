@@ -5,6 +5,7 @@
 //! [`ElectionService`](crate::service::ElectionService).
 
 mod driver;
+mod retryable;
 pub mod rules;
 mod service;
 #[cfg(all(test, feature = "testing"))]

@@ -1,6 +1,7 @@
 //! The service of leader election on a store.
 
 use super::driver::{Driver, within};
+use super::retryable::Retryable;
 use super::rules::{self, FOLLOWED_FOR, Request, Response};
 use crate::check;
 use crate::machine::{
@@ -49,7 +50,7 @@ impl StoreService {
     /// Returns the service. It uses the store with its first request.
     pub fn new(store: Arc<dyn LeaseStore>) -> Self {
         Self {
-            driver: Driver::start(store),
+            driver: Driver::start(Arc::new(Retryable::new(store))),
             reachable_until: Arc::default(),
             needed: None,
         }

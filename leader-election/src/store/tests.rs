@@ -2,11 +2,12 @@
 
 use crate::Election;
 use async_trait::async_trait;
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error};
 use quorate_core::store::{Claim, LeaseStore, Record, Stored, Versions};
 use quorate_core::types::Name;
 use quorate_core::{clock, lock};
+use std::future::IntoFuture as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -136,4 +137,50 @@ async fn a_sidecar_waits_for_the_release_after_the_exit_of_its_application() {
     assert!(matches!(store.claim(), Claim::Held(_)));
     sidecar.stop().await;
     assert_eq!(store.claim(), Claim::Vacant);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejections_after_a_success_are_retried_with_pauses() {
+    for code in [
+        Code::Unauthenticated,
+        Code::Forbidden,
+        Code::InvalidArgument,
+    ] {
+        let store = Store::start();
+        let process = store.process();
+        let events = process.observe("e").await.unwrap();
+        let observer = tokio::spawn(events.try_collect::<Vec<_>>());
+        let calls = lock(&store.0).calls;
+        lock(&store.0).error = Some(code);
+        let campaign = tokio::spawn(process.campaign("e").timeout(MINUTE * 5).into_future());
+        let error = process.clone().timeout(MINUTE).get("e").await.unwrap_err();
+        assert_eq!(error, Error::no_quorum("the cause"));
+        assert!(lock(&store.0).calls - calls < 100);
+        lock(&store.0).error = None;
+        assert!(campaign.await.unwrap().unwrap().is_leader());
+        assert!(!observer.is_finished());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejection_is_final_only_for_what_was_never_allowed() {
+    let store = Store::start();
+    let failure = async |process: &Election| {
+        let campaign = process.campaign("e").timeout(MINUTE);
+        campaign.await.unwrap_err().code
+    };
+    let (writer, reader) = (store.process(), store.process());
+    writer.campaign("e").await.unwrap().resign().await.unwrap();
+    assert_eq!(store.claim(), Claim::Vacant);
+
+    lock(&store.0).write_error = Some(Code::Forbidden);
+    assert_eq!(failure(&reader).await, Code::Forbidden);
+    assert_eq!(failure(&writer).await, Code::DeadlineExceeded);
+
+    lock(&store.0).stored = None;
+    assert_eq!(failure(&store.process()).await, Code::Forbidden);
+    assert_eq!(failure(&reader).await, Code::DeadlineExceeded);
+
+    lock(&store.0).error = Some(Code::Unauthenticated);
+    assert_eq!(failure(&store.process()).await, Code::Unauthenticated);
 }

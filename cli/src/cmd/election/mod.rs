@@ -9,7 +9,9 @@ use crate::errors::Outcome;
 use crate::output::Output;
 use crate::runtime::block_on;
 use clap::{Args, Subcommand};
+use quorate_core::output::Destination;
 use quorate_core::runtime::settings::ClientFlags;
+use quorate_core::runtime::{Pattern, Settings, telemetry};
 
 /// Show who leads, transfer leadership, run a command only while leading
 #[derive(Debug, Args)]
@@ -38,7 +40,15 @@ impl Election {
         let outcome = match self.command {
             Command::Get(args) => block_on(async { args.run(&client()?, output).await }),
             Command::List(args) => block_on(async { args.run(&client()?, output).await }),
-            Command::Watch(args) => block_on(async { args.run(&client()?, output).await }),
+            Command::Watch(args) => {
+                let has_store = connect::has_store(&self.client);
+                if has_store {
+                    // The errors of a store are retried, so only the log shows them.
+                    let settings = Settings::load(Pattern::LeaderElection, &self.client.values)?;
+                    telemetry::init(&settings, Destination::Stderr, "quorate-election-watch")?;
+                }
+                block_on(async { args.run(&client()?, output).await })
+            }
             Command::Check(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Revoke(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Transfer(args) => block_on(async { args.run(&client()?, output).await }),
