@@ -3,6 +3,7 @@
 //! The caller of an input applies it, under a lock. Timers and operations run on the background runtime, so a blocked application
 //! does not delay them.
 
+use super::LOGIN_TIMEOUT;
 use super::rules::{Elections, Input, Output, Request, Response};
 use futures::StreamExt as _;
 use quorate_core::error::{Error, Kind};
@@ -18,8 +19,6 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The limit on the time in which a subscription begins.
-const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the next subscription if the store has rejected one. Polls replace it meanwhile.
 const REJECTED_PAUSE: Duration = Duration::from_secs(60);
 /// A subscription that has lasted this long was no failure.
@@ -225,7 +224,7 @@ async fn subscribe(driver: Weak<Driver>, store: Arc<dyn LeaseStore>, election: N
         step(&driver, Input::Announced { election, version });
     };
     loop {
-        let pause = match within(SUBSCRIBE_TIMEOUT, store.watch(&election)).await {
+        let pause = match within(LOGIN_TIMEOUT, store.watch(&election)).await {
             Ok(mut versions) => {
                 let begin = Instant::now();
                 // The record may have changed before the subscription.

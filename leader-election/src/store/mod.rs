@@ -13,14 +13,36 @@ mod tests;
 
 pub use service::StoreService;
 
+use crate::Election;
 use quorate_core::error::Error;
+use quorate_core::retry::Backoff;
 use quorate_core::store::LeaseStore;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The default length of a session. A leader writes three times in it, and survives an outage of the store for two thirds of it.
 pub(crate) const TTL: Duration = Duration::from_secs(10);
+
+/// The time that a store gets for a new connection. A database that wakes up can need much longer than one request may take.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits for the first response of the store, at the start of a program that then runs through outages.
+///
+/// # Errors
+/// The store rejects the read of the election, or it is unavailable for a minute.
+pub async fn first_contact(handle: &Election, election: &str) -> Result<(), Error> {
+    let (begin, mut backoff) = (Instant::now(), Backoff::default());
+    loop {
+        match handle.get(election).await {
+            Err(error) if error.retryable() && begin.elapsed() < LOGIN_TIMEOUT => {
+                sleep(backoff.failed(&error, "the store is not available yet")).await;
+            }
+            result => return result.map(drop),
+        }
+    }
+}
 
 /// Returns the store at a URL. It connects with the first call.
 ///

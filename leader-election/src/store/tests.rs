@@ -128,6 +128,8 @@ async fn a_resignation_and_a_shutdown_end_while_the_store_is_silent() {
 #[tokio::test(start_paused = true)]
 async fn a_sidecar_waits_for_the_release_after_the_exit_of_its_application() {
     let store = Store::start();
+    // The sidecar also outlasts a slow login.
+    lock(&store.0).silent_until = Some(Instant::now() + MINUTE / 2);
     let names = (Name::new("e").unwrap(), Name::new("a").unwrap());
     let service = store.process().service();
     let (sidecar, _) = crate::server::Sidecar::simulated(service, names, super::TTL, None).unwrap();
@@ -183,4 +185,14 @@ async fn a_rejection_is_final_only_for_what_was_never_allowed() {
 
     lock(&store.0).error = Some(Code::Unauthenticated);
     assert_eq!(failure(&store.process()).await, Code::Unauthenticated);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_waits_for_a_slow_login_but_not_forever() {
+    let store = Store::start();
+    for (login, expected) in [(MINUTE / 2, Ok(())), (MINUTE * 2, Err(Code::NoQuorum))] {
+        lock(&store.0).silent_until = Some(Instant::now() + login);
+        let contact = super::first_contact(&store.process(), "e").await;
+        assert_eq!(contact.map_err(|error| error.code), expected);
+    }
 }

@@ -12,7 +12,7 @@ use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings, Shutdown, telemetry};
 use quorate_core::supervisor::{self, Helper, Isolation, Supervised, script};
 use quorate_core::types::{MonoInstant, Name};
-use quorate_leader_election::{Election, Guard};
+use quorate_leader_election::{Election, Guard, store};
 use std::ffi::OsString;
 use std::future::IntoFuture as _;
 use std::io;
@@ -102,7 +102,8 @@ impl Exec {
             if let Some(id) = &self.candidate {
                 election = election.candidate(id.as_str())?;
             }
-            let ended = self.campaign(&election, &shutdown).await;
+            let has_store = connect::has_store(client);
+            let ended = self.campaign(&election, has_store, &shutdown).await;
             election.shutdown().await;
             ended
         })?;
@@ -119,10 +120,21 @@ impl Exec {
 
     /// Campaigns and runs the command while leading. Returns when the command exits by itself, at a shutdown, or with `--once`
     /// when the first leadership ends.
-    async fn campaign(&self, election: &Election, shutdown: &Shutdown) -> Outcome<ExecOutcome> {
+    async fn campaign(
+        &self,
+        election: &Election,
+        has_store: bool,
+        shutdown: &Shutdown,
+    ) -> Outcome<ExecOutcome> {
         // A campaign waits during an outage, so a wrong address must be detected first.
+        let first_contact = async {
+            match has_store {
+                true => store::first_contact(election, self.election.as_str()).await,
+                false => election.get(self.election.as_str()).await.map(drop),
+            }
+        };
         tokio::select! {
-            state = election.get(self.election.as_str()) => drop(state?),
+            contact = first_contact => contact?,
             () = shutdown.wait() => return Ok(ExecOutcome::Shutdown),
         }
         loop {

@@ -47,7 +47,7 @@ impl Election {
                     let settings = Settings::load(Pattern::LeaderElection, &self.client.values)?;
                     telemetry::init(&settings, Destination::Stderr, "quorate-election-watch")?;
                 }
-                block_on(async { args.run(&client()?, output).await })
+                block_on(async { args.run(&client()?, has_store, output).await })
             }
             Command::Check(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Revoke(args) => block_on(async { args.run(&client()?, output).await }),

@@ -5,9 +5,9 @@ use crate::output::Output;
 use clap::Args;
 use futures::StreamExt as _;
 use quorate_core::types::{FencingToken, Name};
-use quorate_leader_election::Election;
 use quorate_leader_election::api::json;
 use quorate_leader_election::service::Observed;
+use quorate_leader_election::{Election, store};
 
 /// Show an election: its leader, fencing token and candidates
 #[derive(Debug, Args)]
@@ -61,7 +61,10 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) async fn run(self, client: &Election, output: Output) -> Outcome {
+    pub(super) async fn run(self, client: &Election, has_store: bool, output: Output) -> Outcome {
+        if has_store {
+            store::first_contact(client, self.election.as_str()).await?;
+        }
         let mut observation = client.observe(self.election.as_str()).await?;
         while let Some(observed) = observation.next().await {
             match observed? {
