@@ -61,6 +61,10 @@ pub(super) struct Contender {
     changed: MonoInstant,
     /// The highest token that the record has had, which this process remembers if the record is deleted.
     highest: FencingToken,
+    /// The longest TTL of the holders since the last acquisition. It also outlasts the record.
+    holder_ttl_ms: u64,
+    /// When the record has appeared after it was missing, or with a lower token. It may be from a backup, and hide a holder.
+    restored: Option<MonoInstant>,
     pub(super) in_flight: Option<Operation>,
     /// The number of the last operation that has shown the record, and when it began.
     pub(super) read_by: u64,
@@ -178,7 +182,7 @@ impl Contender {
             let has_own_id =
                 now < self.id_wanted_until && planted::is_active(Bug::OwnByCandidateId);
             if holder.process == wishes.process || has_own_id {
-                return self.as_holder(record.token, holder, wishes);
+                return self.as_holder(now, record.token, holder, wishes);
             }
             let revocation = self.revocation.as_ref().filter(|it| it.0 == record.token);
             if let (Some((_, revocation)), None) = (revocation, &holder.revoked) {
@@ -214,9 +218,20 @@ impl Contender {
     }
 
     /// Renews a lease of this process, or releases it if its leadership has ended here or has never begun.
-    fn as_holder(&self, token: FencingToken, holder: &Holder, wishes: &Wishes) -> Plan {
+    fn as_holder(
+        &self,
+        now: MonoInstant,
+        token: FencingToken,
+        holder: &Holder,
+        wishes: &Wishes,
+    ) -> Plan {
         let is_early = holder.revoked.is_some() && planted::is_active(Bug::RevokedIsReleased);
         if wishes.held != Some(token) || is_early {
+            // A vacant record would let a process lead at once that has not noticed the restore.
+            if now < self.trusted_at(holder.ttl_ms) {
+                let ttl_ms = self.holder_ttl_ms;
+                return self.write(Claim::Unknown { ttl_ms });
+            }
             let claim = Claim::Vacant;
             return Plan::Write(Purpose::Release, Record { token, claim });
         }
@@ -257,7 +272,30 @@ impl Contender {
         if planted::is_active(Bug::DriftIgnored) {
             return self.changed + terms.holder_validity();
         }
-        self.changed + terms.expiry_timeout()
+        (self.changed + terms.expiry_timeout()).max(self.trusted_at(own_ttl_ms))
+    }
+
+    /// Returns the time from which no holder acts that a restore may have removed from the record.
+    fn trusted_at(&self, own_ttl_ms: u64) -> MonoInstant {
+        let wait = LeaseParams::new(own_ttl_ms.max(self.holder_ttl_ms)).expiry_timeout();
+        self.restored.map_or(MonoInstant(0), |at| at + wait)
+    }
+
+    /// Compares the next record with the known one. A restore counts until the next acquisition.
+    fn detect_restore(&mut self, now: MonoInstant, next: &Record) {
+        let is_restored = match self.record() {
+            Some(known) => next.token < known.token,
+            None => self.read_by > 0 && !planted::is_active(Bug::MissingRecordIsVacant),
+        };
+        if is_restored {
+            self.restored = Some(now);
+        }
+        if let Claim::Held(holder) = &next.claim {
+            if !is_restored && next.token > self.highest {
+                (self.restored, self.holder_ttl_ms) = (None, 0);
+            }
+            self.holder_ttl_ms = self.holder_ttl_ms.max(holder.ttl_ms);
+        }
     }
 
     pub(super) fn begin(&mut self, operation: Operation) {
@@ -313,6 +351,9 @@ impl Contender {
         if version(&stored) != version(&self.stored) && !is_overlooked {
             let is_early = planted::is_active(Bug::CountsFromBeforeRead);
             self.changed = if is_early { operation.began } else { now };
+        }
+        if let Some(after) = after {
+            self.detect_restore(now, after);
         }
         self.highest = self.highest.max(after.map_or(self.highest, |it| it.token));
         (self.stored, self.must_read) = (stored, false);

@@ -11,6 +11,9 @@
 //!
 //! **Increasing tokens (P3).** An acquisition replaces the version that contains the previous token. Its token is higher, and at
 //! least that of the present time, which covers the tokens that a deletion or a restore has lost.
+//!
+//! **Restores.** A record that appears after it was missing, or whose token has decreased, may hide a holder. A process that notices
+//! this neither acquires nor vacates it for one TTL.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod contender;

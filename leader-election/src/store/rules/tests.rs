@@ -1,7 +1,7 @@
 //! Cases with a fixed schedule. `simulate --pattern stores` tests the rules with random ones.
 
 use super::*;
-use crate::machine::{Campaign, ChangeKind, Command, Renewal, Reply, SessionId};
+use crate::machine::{Campaign, ChangeKind, Command, Query, Renewal, Reply, SessionId};
 use quorate_core::types::Principal;
 
 /// A process with one session of a second, and a store that responds at once and announces nothing.
@@ -109,6 +109,11 @@ impl Bench {
         }));
     }
 
+    fn read(&mut self, election: &Name) {
+        let election = election.clone();
+        self.request(Request::Query(Query::Election { election }));
+    }
+
     fn wait_and_renew(&mut self) {
         self.now_ms += 300;
         self.request(Request::Renew(Renewal {
@@ -182,4 +187,43 @@ fn a_session_is_closed_only_when_the_lease_that_it_has_just_left_is_released() {
     let result = Ok(Some(bench.put(&election, Record::default())));
     let released = Input::Finished { election, result };
     assert_eq!(responses(bench.rules.step(reading(0), released).0), 2);
+}
+
+#[test]
+fn a_vacant_record_from_a_backup_is_acquired_only_after_a_ttl() {
+    let ahead_of_the_clock = FencingToken(1 << 52);
+    for before in [None, Some(ahead_of_the_clock)] {
+        let (mut bench, election) = (Bench::new(), name("a"));
+        if let Some(token) = before {
+            bench.put(&election, held_by_other(token));
+        }
+        bench.read(&election);
+        bench.put(&election, Record::default());
+        bench.campaign(&election);
+        (0..3).for_each(|_| bench.wait_and_renew());
+        assert_eq!(bench.writes, 0);
+        bench.wait_and_renew();
+        let record = &bench.records[&election].record;
+        assert!(matches!(record.claim, Claim::Held(_)) && Some(record.token) > before);
+    }
+}
+
+/// Its successor, or its own application, may still act.
+#[test]
+fn a_process_does_not_vacate_its_own_record_from_a_backup() {
+    for has_successor in [false, true] {
+        let (mut bench, election) = (Bench::new(), name("a"));
+        bench.put(&election, Record::default());
+        bench.campaign(&election);
+        let backup = bench.records.remove(&election).unwrap();
+        let token = FencingToken(backup.record.token.0 + u64::from(has_successor));
+        if has_successor {
+            bench.put(&election, held_by_other(token));
+        }
+        bench.read(&election);
+        bench.records.insert(election.clone(), backup);
+        bench.read(&election);
+        let claim = Claim::Unknown { ttl_ms: 1_000 };
+        assert_eq!(bench.records[&election].record, Record { token, claim });
+    }
 }
