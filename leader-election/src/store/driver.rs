@@ -4,7 +4,7 @@
 //! does not delay them.
 
 use super::LOGIN_TIMEOUT;
-use super::rules::{Elections, Input, Output, Request, Response};
+use super::rules::{Elections, Input, Output, Request, Response, SILENT};
 use futures::StreamExt as _;
 use quorate_core::error::{Error, Kind};
 use quorate_core::retry::Backoff;
@@ -191,7 +191,7 @@ pub(super) async fn within<T>(
 ) -> Result<T, Error> {
     timeout(limit, operation).await.unwrap_or_else(|_| {
         Err(Error::no_quorum(format!(
-            "the store has not responded within {} ms; check its address and the network",
+            "{SILENT} within {} ms; check its address and the network",
             crate::millis(limit)
         )))
     })

@@ -31,12 +31,14 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Waits for the first response of the store, at the start of a program that then runs through outages.
 ///
 /// # Errors
-/// The store rejects the read of the election, or it is unavailable for a minute.
+/// The read of the election fails, or the store is silent for a minute.
 pub async fn first_contact(handle: &Election, election: &str) -> Result<(), Error> {
     let (begin, mut backoff) = (Instant::now(), Backoff::default());
     loop {
         match handle.get(election).await {
-            Err(error) if error.retryable() && begin.elapsed() < LOGIN_TIMEOUT => {
+            Err(error)
+                if error.detail.contains(rules::SILENT) && begin.elapsed() < LOGIN_TIMEOUT =>
+            {
                 sleep(backoff.failed(&error, "the store is not available yet")).await;
             }
             result => return result.map(drop),

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::retry::Backoff;
-use quorate_core::store::{LeaseStore, Record, Stored, Versions};
+use quorate_core::store::{Claim, LeaseStore, Record, Stored, Versions};
 use quorate_core::types::{MonoInstant, Name};
 use quorate_core::{clock, lock};
 use std::collections::BTreeMap;
@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// The number of accesses that are remembered. The elections in use need three each, and the rest is for those that were only read.
 const ACCEPTED_MAX: usize = 16 * ELECTIONS_MAX;
+
+/// A process that has seen a holder this long after its first read is a follower, and no longer at its start.
+const FOLLOWER_AFTER: Duration = Duration::from_secs(1);
 
 /// A kind of call that a store can allow or reject separately.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +37,8 @@ enum Access {
 /// An access that has succeeded before.
 #[derive(Default)]
 struct Accepted {
+    /// The first and the last success.
+    since: Option<MonoInstant>,
     at: MonoInstant,
     backoff: Backoff,
     /// Until this time, calls get this error without reaching the store, where each of them could be a failed login.
@@ -78,6 +83,7 @@ impl Retryable {
         let accepted = all.entry(access).or_default();
         accepted.backoff.succeeded("the store accepts calls again");
         (accepted.at, accepted.pause) = (clock::monotonic(), None);
+        accepted.since.get_or_insert(accepted.at);
         if all.len() > ACCEPTED_MAX {
             let oldest = all.iter().min_by_key(|(_, it)| it.at);
             if let Some(oldest) = oldest.map(|(access, _)| access.clone()) {
@@ -121,10 +127,19 @@ impl LeaseStore for Retryable {
 
     async fn get(&self, election: &Name) -> Result<Option<Stored>, Error> {
         let access = Access::Read(election.clone());
+        let since = lock(&self.accepted).get(&access).and_then(|it| it.since);
         let stored = self.call(access, self.store.get(election)).await?;
-        if stored.is_some() {
+        if let Some(Stored { record, .. }) = &stored {
             // If this record vanishes, a process that may not create it waits for its restore.
             self.accept(Access::Create(election.clone()));
+            if matches!(record.claim, Claim::Held(_) | Claim::Foreign { .. })
+                && since.is_some_and(|it| it + FOLLOWER_AFTER <= clock::monotonic())
+            {
+                lock(&self.accepted)
+                    .entry(Access::Update(election.clone()))
+                    .or_default()
+                    .at = clock::monotonic();
+            }
         }
         Ok(stored)
     }

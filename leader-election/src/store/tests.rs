@@ -188,6 +188,22 @@ async fn a_rejection_is_final_only_for_what_was_never_allowed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_retries_its_first_write() {
+    let store = Store::start();
+    let (leader, follower) = (store.process(), store.process());
+    let guard = leader.campaign("e").await.unwrap();
+    let outage = async {
+        sleep(MINUTE).await;
+        lock(&store.0).write_error = Some(Code::Forbidden);
+        sleep(MINUTE).await;
+        drop(guard);
+        lock(&store.0).write_error = None;
+    };
+    let campaign = follower.campaign("e").timeout(MINUTE * 5).into_future();
+    tokio::join!(campaign, outage).0.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_start_waits_for_a_slow_login_but_not_forever() {
     let store = Store::start();
     for (login, expected) in [(MINUTE / 2, Ok(())), (MINUTE * 2, Err(Code::NoQuorum))] {

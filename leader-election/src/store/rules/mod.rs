@@ -49,6 +49,9 @@ pub const FOLLOWED_FOR: Duration = Duration::from_secs(15);
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
+/// The beginning of the error for a store that has neither responded nor failed.
+pub(super) const SILENT: &str = "the store has not responded";
+
 /// An event in a process.
 #[derive(Clone, Debug)]
 pub enum Input {

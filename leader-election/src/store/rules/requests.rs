@@ -258,7 +258,7 @@ impl Elections {
         }
         let detail = match &contender.failure {
             Some((_, error)) => error.detail.clone(),
-            None => format!("the store has not responded in time for the election {election}"),
+            None => format!("{} in time for the election {election}", super::SILENT),
         };
         match &waiter.stage {
             // The candidate exists, and is elected when the store allows it.
