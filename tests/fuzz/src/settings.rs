@@ -25,7 +25,8 @@ pub(super) const FILES: [&str; 2] = [
 ];
 
 pub(super) const POSTGRES_URL: &str = "postgres://u:p%40@a:1,[::1],%2Ftmp/d?sslmode=require&connect_timeout=3&schema=s&pgbouncer=true\
-    &channel_binding=prefer&sslnegotiation=direct&target_session_attrs=read-write&options=-c%20a%3Db";
+    &channel_binding=prefer&sslnegotiation=direct&target_session_attrs=read-write&options=-c%20a%3Db\
+    &hostaddr=::1,,&election_schema=e&keepalives_idle=9&keepalives_count=2&require_auth=!gss&ssl_min_protocol_version=TLSv1.3";
 
 pub(super) const PIPELINES: [&str; 2] = [
     "name = 'p'\nretention_ms = 10000\n[[stages]]\nname = 'a'\ncommand = ['x']\nemits = true\n\

@@ -1,6 +1,7 @@
 //! A TCP proxy on loopback that can lose all traffic, as a partition does.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -21,6 +22,14 @@ impl Proxy {
     /// # Panics
     /// No port is free.
     pub async fn to(target: u16) -> Self {
+        Self::slow(target, Duration::ZERO).await
+    }
+
+    /// Like [`Proxy::to`], but each new connection waits for this time.
+    ///
+    /// # Panics
+    /// No port is free.
+    pub async fn slow(target: u16, delay: Duration) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
             .expect("a port is free");
@@ -29,7 +38,7 @@ impl Proxy {
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((near, _)) = listener.accept().await {
-                connections.spawn(forward(near, target, receiver.clone()));
+                connections.spawn(forward(near, target, delay, receiver.clone()));
                 while connections.try_join_next().is_some() {}
             }
         });
@@ -56,7 +65,13 @@ impl Proxy {
     }
 }
 
-async fn forward(mut near: TcpStream, target: u16, mut is_cut: watch::Receiver<bool>) {
+async fn forward(
+    mut near: TcpStream,
+    target: u16,
+    delay: Duration,
+    mut is_cut: watch::Receiver<bool>,
+) {
+    tokio::time::sleep(delay).await;
     let Ok(mut far) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)).await else {
         return;
     };

@@ -1,14 +1,14 @@
 //! Translates the errors of the driver. Each text names the server and the remedy.
 
-use crate::row::TABLE;
-use crate::url::Host;
+use crate::row;
+use crate::url::{Host, Url};
 use quorate_core::error::{Code, Error, root_cause};
 use std::error::Error as _;
 use std::{fmt, io};
 use tokio_postgres::error::{DbError, SqlState};
 
 /// The use of the table by a statement.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     Select,
     Insert,
@@ -99,8 +99,9 @@ pub(crate) fn of_statement(
     error: &tokio_postgres::Error,
     verb: Verb,
     host: &Host,
-    user: &str,
+    url: &Url,
 ) -> Error {
+    let (user, table) = (url.user(), row::table_in(url.election_schema.as_deref()));
     let cause = cause(error);
     let Some(error) = error.as_db_error() else {
         return unavailable(host, cause);
@@ -110,16 +111,25 @@ pub(crate) fn of_statement(
         (&SqlState::INSUFFICIENT_PRIVILEGE, Verb::Create) => (
             Code::Forbidden,
             format!(
-                "create the table as another role, or run: GRANT CREATE ON SCHEMA <schema> TO {user:?}"
+                "run the output of `quorate store schema leader-election` as another role, or run: GRANT CREATE ON SCHEMA <schema> TO {user:?}"
             ),
+        ),
+        (&SqlState::INSUFFICIENT_PRIVILEGE, _) if error.message().contains("for schema") => (
+            Code::Forbidden,
+            format!("run: GRANT USAGE ON SCHEMA <schema> TO {user:?}"),
         ),
         (&SqlState::INSUFFICIENT_PRIVILEGE, Verb::Select) => (
             Code::Forbidden,
-            format!("run: GRANT SELECT ON {TABLE} TO {user:?}"),
+            format!("run: GRANT SELECT ON {table} TO {user:?}"),
         ),
         (&SqlState::INSUFFICIENT_PRIVILEGE, _) => (
             Code::Forbidden,
-            format!("run: GRANT SELECT, INSERT, UPDATE ON {TABLE} TO {user:?}"),
+            format!("run: GRANT SELECT, INSERT, UPDATE ON {table} TO {user:?}"),
+        ),
+        // A restore adds the key last. Without it, an insert has no conflict, and a published table has no replica identity.
+        (&SqlState::INVALID_COLUMN_REFERENCE | &SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, _) => (
+            Code::NoQuorum,
+            "wait for a restore in progress, or restore the primary key of the table".into(),
         ),
         (&SqlState::LOCK_NOT_AVAILABLE, _) => (
             Code::NoQuorum,
@@ -136,14 +146,15 @@ pub(crate) fn of_statement(
         ),
         _ if matches!(class(error), "22" | "23" | "42") => (
             Code::InvalidArgument,
-            "restore the definition of the table, or choose another schema with search_path".into(),
+            "restore the definition of the table, or choose another schema with election_schema"
+                .into(),
         ),
         _ => return unavailable(host, cause),
     };
     Error::new(
         code,
         format!(
-            "{action} on the table {TABLE} failed for the role {user:?} in PostgreSQL at {host}: {cause}; {remedy}"
+            "{action} on the table {table} failed for the role {user:?} in PostgreSQL at {host}: {cause}; {remedy}"
         ),
     )
 }
@@ -157,8 +168,16 @@ pub(crate) fn tls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error>
         .downcast_ref()
 }
 
+/// Returns the message of an error on one line, with the detail and the hint of the server.
 pub(crate) fn cause(error: &tokio_postgres::Error) -> String {
-    (error.as_db_error()).map_or_else(|| root_cause(error), |error| error.message().to_owned())
+    let Some(error) = error.as_db_error() else {
+        return root_cause(error);
+    };
+    let note = |label: &str, text: Option<&str>| {
+        text.map_or_else(String::new, |text| format!(" ({label}: {text})"))
+    };
+    let (detail, hint) = (note("detail", error.detail()), note("hint", error.hint()));
+    format!("{}{detail}{hint}", error.message()).replace('\n', " ")
 }
 
 /// Returns the first two characters of the SQLSTATE.

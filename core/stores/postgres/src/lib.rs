@@ -7,17 +7,22 @@ mod listen;
 mod log;
 mod pool;
 mod row;
+mod schemas;
+mod session;
+mod table;
 mod tls;
 mod url;
 
 #[cfg(feature = "log")]
 pub use log::PostgresLog;
+#[doc(hidden)]
+pub use schemas::Schemas;
 
 use crate::connect::Connector;
 use crate::errors::Verb;
 use crate::listen::Listener;
-use crate::pool::Pool;
-use crate::row::{COLUMNS, SCHEMA, TABLE, Values};
+use crate::row::{COLUMNS, TABLE, Values};
+use crate::table::Table;
 use async_trait::async_trait;
 use quorate_core::Error;
 use quorate_core::store::{LeaseStore, Record, Stored, Versions};
@@ -31,16 +36,13 @@ use tokio_postgres::types::Type;
 /// Behind a pooler, no notification arrives, and this is the longest delay until a follower sees a release.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A call that waits for a locked row occupies one connection, and leaves the others to other elections.
-const CONNECTIONS_MAX: usize = 4;
-
 /// The parameters for [`COLUMNS`].
 const PARAMETERS: &str = "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10";
 
 /// The elections in the table `quorate_elections` of one database.
 pub struct PostgresStore {
     connector: Arc<Connector>,
-    pool: Pool,
+    table: Table,
     listener: Listener,
 }
 
@@ -52,27 +54,29 @@ impl PostgresStore {
     /// `invalid_argument` if the URL is invalid, or a file cannot be used.
     pub fn open(url: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let connector = Arc::new(Connector::new(url, password_file)?);
+        let table = Table::new(Arc::clone(&connector));
         Ok(Self {
-            pool: Pool::new(Arc::clone(&connector), CONNECTIONS_MAX),
-            listener: Listener::new(Arc::clone(&connector)),
+            listener: Listener::new(Arc::clone(&connector), table.schema.clone()),
+            table,
             connector,
         })
     }
 
     /// Returns whether the row was missing and has been written. Creates the table if it is missing.
     async fn insert(&self, values: &Values<'_>) -> Result<bool, Error> {
-        let sql = notifying(&format!(
-            "INSERT INTO {TABLE} ({COLUMNS}) VALUES ({PARAMETERS}) ON CONFLICT DO NOTHING"
+        let table = &self.table.name;
+        let sql = self.notifying(&format!(
+            "INSERT INTO {table} ({COLUMNS}) VALUES ({PARAMETERS}) ON CONFLICT (election) DO NOTHING"
         ));
         let parameters = values.parameters();
-        let mut rows = self.pool.run(Verb::Insert, &sql, &parameters).await?;
+        let mut rows = self.table.run(Verb::Insert, &sql, &parameters).await?;
         if rows.is_none() {
-            self.pool.run(Verb::Create, row::CREATE, &[]).await?;
-            rows = self.pool.run(Verb::Insert, &sql, &parameters).await?;
+            self.table.create().await?;
+            rows = self.table.run(Verb::Insert, &sql, &parameters).await?;
         }
         let rows = rows.ok_or_else(|| {
             Error::no_quorum(format!(
-                "the table {TABLE} in PostgreSQL is missing after its creation; check whether another object has this name"
+                "the table {table} in PostgreSQL is missing after its creation; check whether another object has this name"
             ))
         })?;
         Ok(!rows.is_empty())
@@ -80,21 +84,23 @@ impl PostgresStore {
 
     /// Returns whether the row had this version and has been replaced.
     async fn update(&self, values: &Values<'_>, version: &str) -> Result<bool, Error> {
-        let sql = notifying(&format!(
-            "UPDATE {TABLE} SET ({COLUMNS}, renewed_at) = ({PARAMETERS}, now()) WHERE election = $1 AND version = $11"
+        let table = &self.table.name;
+        let sql = self.notifying(&format!(
+            "UPDATE {table} SET ({COLUMNS}, renewed_at) = ({PARAMETERS}, now()) WHERE election = $1 AND version = $11"
         ));
         // NULL matches no row.
         let version = version.parse::<i64>().ok();
         let mut parameters = values.parameters();
         parameters.push((&version, Type::INT8));
-        let rows = self.pool.run(Verb::Update, &sql, &parameters).await?;
+        let rows = self.table.run(Verb::Update, &sql, &parameters).await?;
         Ok(rows.is_some_and(|rows| !rows.is_empty()))
     }
-}
 
-/// Extends a write so that it notifies the listeners and returns a row if it takes effect.
-fn notifying(write: &str) -> String {
-    format!("{write} RETURNING pg_notify('{TABLE}', concat_ws(' ', $1, $10, {SCHEMA}))::text")
+    /// Extends a write so that it notifies the listeners and returns a row if it takes effect.
+    fn notifying(&self, write: &str) -> String {
+        let schema = &self.table.schema;
+        format!("{write} RETURNING pg_notify('{TABLE}', concat_ws(' ', $1, $10, {schema}))::text")
+    }
 }
 
 impl fmt::Debug for PostgresStore {
@@ -116,17 +122,19 @@ impl LeaseStore for PostgresStore {
     }
 
     async fn get(&self, election: &Name) -> Result<Option<Stored>, Error> {
-        let sql = format!("SELECT {COLUMNS} FROM {TABLE} WHERE election = $1");
+        let table = &self.table.name;
+        let sql = format!("SELECT {COLUMNS} FROM {table} WHERE election = $1");
         let rows = self
-            .pool
+            .table
             .run(Verb::Select, &sql, &[(&election.as_str(), Type::TEXT)])
             .await?;
-        let found = rows
-            .unwrap_or_default()
-            .first()
-            .map(row::read)
-            .transpose()?;
-        Ok(found.map(|(_, stored)| stored))
+        match &rows.unwrap_or_default()[..] {
+            [] => Ok(None),
+            [row] => Ok(Some(row::read(row)?.1)),
+            _ => Err(Error::invalid(format!(
+                "the table {table} in PostgreSQL has several rows for {election}; delete them, and restore its primary key"
+            ))),
+        }
     }
 
     async fn swap(
@@ -157,9 +165,10 @@ impl LeaseStore for PostgresStore {
         if !prefix.is_empty() && Name::new(prefix).is_err() {
             return Ok(Vec::new());
         }
+        let table = &self.table.name;
         // `~` follows all characters of names, and a range can use the index.
         let sql = format!(
-            r#"SELECT {COLUMNS} FROM {TABLE} WHERE election COLLATE "C" BETWEEN $1 AND $1 || '~' AND election COLLATE "C" > $2 ORDER BY election COLLATE "C" LIMIT $3"#
+            r#"SELECT {COLUMNS} FROM {table} WHERE election COLLATE "C" BETWEEN $1 AND $1 || '~' AND election COLLATE "C" > $2 ORDER BY election COLLATE "C" LIMIT $3"#
         );
         let after = after.map_or("", Name::as_str);
         let max = i64::try_from(max).unwrap_or(i64::MAX);
@@ -168,7 +177,7 @@ impl LeaseStore for PostgresStore {
             (&after, Type::TEXT),
             (&max, Type::INT8),
         ];
-        let rows = self.pool.run(Verb::Select, &sql, &parameters).await?;
+        let rows = self.table.run(Verb::Select, &sql, &parameters).await?;
         let records = rows.iter().flatten().map(row::read);
         records
             .map(|read| read.map(|(name, stored)| (name, stored.record)))

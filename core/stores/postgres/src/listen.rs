@@ -3,7 +3,7 @@
 
 use crate::connect::{Connection, Connector};
 use crate::errors::{self, Verb};
-use crate::row::{SCHEMA, TABLE};
+use crate::row::TABLE;
 use futures::StreamExt as _;
 use quorate_core::store::Versions;
 use quorate_core::types::Name;
@@ -26,6 +26,8 @@ type Watchers = Mutex<BTreeMap<String, watch::Sender<Arc<str>>>>;
 
 pub(crate) struct Listener {
     connector: Arc<Connector>,
+    /// An expression for the schema of the table.
+    schema: String,
     current: tokio::sync::Mutex<Weak<Session>>,
 }
 
@@ -37,9 +39,10 @@ struct Session {
 }
 
 impl Listener {
-    pub(crate) fn new(connector: Arc<Connector>) -> Self {
+    pub(crate) fn new(connector: Arc<Connector>, schema: String) -> Self {
         Self {
             connector,
+            schema,
             current: tokio::sync::Mutex::default(),
         }
     }
@@ -78,10 +81,9 @@ impl Listener {
         let (sender, payloads) = mpsc::channel(QUEUED_MAX);
         let connection = self.connector.connect(Some(sender)).await?;
         let Connection { client, host, .. } = &connection;
-        let failed =
-            |error| errors::of_statement(&error, Verb::Select, host, self.connector.url.user());
+        let failed = |error| errors::of_statement(&error, Verb::Select, host, &self.connector.url);
         let row = client
-            .query_typed_one(&format!("SELECT {SCHEMA}"), &[])
+            .query_typed_one(&format!("SELECT {}", self.schema), &[])
             .await;
         let schema: Option<String> = row.and_then(|row| row.try_get(0)).map_err(failed)?;
         let schema = schema.ok_or_else(|| errors::no_schema(host, self.connector.url.user()))?;

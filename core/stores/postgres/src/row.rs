@@ -1,6 +1,7 @@
 //! The table, and the conversion between its rows and records.
 
 use crate::pool::Parameter;
+use crate::session::identifier;
 use quorate_core::Error;
 use quorate_core::error::root_cause;
 use quorate_core::store::{Claim, Holder, Record, Revocation, Stored};
@@ -13,12 +14,20 @@ use tokio_postgres::types::{FromSql, Type};
 /// The name of the table, and of the channel for notifications.
 pub(crate) const TABLE: &str = "quorate_elections";
 
-/// An expression for the schema that has the table, or in which it will be created.
-pub(crate) const SCHEMA: &str = "coalesce((SELECT nspname FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace \
-    WHERE pg_class.oid = to_regclass('quorate_elections')), current_schema())::text";
+/// Returns the name of the table in a schema, or on the `search_path`.
+pub(crate) fn table_in(schema: Option<&str>) -> String {
+    schema.map_or_else(
+        || TABLE.to_owned(),
+        |it| format!("{}.{TABLE}", identifier(it)),
+    )
+}
 
-/// The README repeats this for administrators.
-pub(crate) const CREATE: &str = r#"CREATE TABLE quorate_elections (
+/// Returns the statement that creates the table with this name. The README repeats it for administrators.
+pub(crate) fn create(name: &str) -> String {
+    format!("CREATE TABLE {name} {DEFINITION}")
+}
+
+const DEFINITION: &str = r#"(
     election       text COLLATE "C" PRIMARY KEY,
     token          bigint NOT NULL,
     holder         text,
@@ -183,6 +192,6 @@ mod tests {
 
     #[test]
     fn the_readme_has_the_definition_of_the_table() {
-        assert!(include_str!("../README.md").contains(CREATE));
+        assert!(include_str!("../README.md").contains(&create(TABLE)));
     }
 }

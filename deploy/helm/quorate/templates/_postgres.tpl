@@ -7,7 +7,7 @@
 {{- if not (regexMatch "^postgres(ql)?://" .) }}
 {{- fail "workQueue.postgres.url is not a URL of PostgreSQL; write postgres://USER@HOST/DATABASE" }}
 {{- end }}
-{{- if regexMatch "^[a-z]+://[^/?:]*:[^?]*@|[?&]password=" . }}
+{{- if regexMatch "^[a-z]+://[^/?:]*:[^?]*@|[?&]((ssl)?password|oauth_client_secret|scram_[a-z]+_key)=" . }}
 {{- fail "workQueue.postgres.url has a password, which the Deployment would show; move it to workQueue.postgres.passwordSecret" }}
 {{- end }}
 {{- if and $.postgres.caSecret (regexMatch "[?&](sslrootcert=|sslmode=disable)" .) }}

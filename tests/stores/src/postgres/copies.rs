@@ -12,7 +12,14 @@ impl Postgres {
 
     /// Returns the definitions and the rows of the database `app`.
     pub async fn dump(&self) -> String {
-        let dump = self.run("pg_dump", &format!("{} app", self.login())).await;
+        self.dump_with("--format=plain").await
+    }
+
+    /// Like [`Postgres::dump`], with options of `pg_dump`.
+    pub async fn dump_with(&self, options: &str) -> String {
+        let dump = self
+            .run("pg_dump", &format!("{} {options} app", self.login()))
+            .await;
         let dump = dump.expect("the server runs");
         // The commands for psql contain a random key.
         Vec::from_iter(dump.lines().filter(|line| !line.starts_with('\\'))).join("\n")

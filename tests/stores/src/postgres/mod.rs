@@ -28,7 +28,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// These defaults are the worst for a store: a crash loses the last ten seconds, and a race is an error.
 const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nfsync = off\nshared_buffers = 16MB\n\
-    synchronous_commit = off\nwal_writer_delay = 10s\ndefault_transaction_isolation = serializable\n";
+    synchronous_commit = off\nwal_writer_delay = 10s\ndefault_transaction_isolation = serializable\npassword_encryption = scram-sha-256\n";
 
 /// A process that is stopped at once when this value is dropped, with this signal.
 #[derive(Debug)]

@@ -4,6 +4,7 @@
 mod contract;
 mod elections;
 mod kubernetes;
+mod libpq;
 mod postgres;
 mod processes;
 mod queue;

@@ -200,6 +200,12 @@ async fn schemas_are_separate(server: &Postgres) {
         other.swap(&name("a"), Some(&written), &held(5)).await,
         Ok(None)
     );
+    assert_fails(
+        put(&other, "a", &held(5)).await,
+        Code::NoQuorum,
+        "was dropped",
+    );
+    let other = login(server.port(), "app", "app?election_schema=Other%20one");
     let sorted = ["a-c", "a0", "a_a", "ab"];
     for election in sorted {
         put(&other, election, &held(1)).await.unwrap();

@@ -46,7 +46,7 @@ fn remove_additions(found: &mut Value, recorded: &Value) {
     }
 }
 
-async fn postgres_with(dump: &str) -> Postgres {
+pub(crate) async fn postgres_with(dump: &str) -> Postgres {
     let server = Postgres::new().await;
     server.sql(&format!("SET ROLE app; {}", read(dump))).await;
     server

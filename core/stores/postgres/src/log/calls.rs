@@ -1,12 +1,13 @@
 //! The calls on the log and on the processes. `quorate_core::replica::store::Call` says what each must do.
 
+use super::content::is_complete;
 use super::inbox::Rejections;
 use super::{DURABLE, PostgresLog, QUICK, column, number, setup, signed};
 use crate::pool::Parameter;
-use quorate_core::Error;
 use quorate_core::replica::Space;
 use quorate_core::replica::store::{Head, Mark, Poll, Position, Process, Rejection, StoredEntry};
 use quorate_core::types::{LogIndex, NodeId, Term};
+use quorate_core::{Error, lock};
 use std::time::Duration;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
@@ -16,17 +17,21 @@ const SHOW_LIFE: &str = "INSERT INTO @.processes VALUES ($1, $2, $3, $4, $5, $6,
 
 /// Each row has the head and one entry, or no entry if there is none. `octet_length` does not read the data. The search for the first entry
 /// passes all trimmed ones while an old transaction runs anywhere in the database, so it is only made for a caller that needs it.
-const READ: &str = "SELECT cluster, head.epoch AS head_epoch, head.mark AS head_mark, \
+const READ: &str = concat!(
+    "SELECT ",
+    is_complete!(),
+    " AS is_complete, cluster, head.epoch AS head_epoch, head.mark AS head_mark, \
     (SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint) AS time_ms, \
     CASE WHEN has_position THEN 0 ELSE (SELECT min(idx) FROM @.log) END AS first, (SELECT max(idx) FROM @.log) AS last, has_position, \
     coalesce((SELECT max(idx) FROM @.snapshots), 0) AS snapshot, \
     coalesce((SELECT rows_bytes FROM @.snapshots ORDER BY idx DESC LIMIT 1), 0) AS snapshot_bytes, \
-    (SELECT count(*) FROM (SELECT FROM @.inbox WHERE reason IS NOT NULL ORDER BY id LIMIT 10000) AS rejected) AS rejected_rows, \
+    (SELECT count(*) FROM (SELECT FROM @.inbox WHERE reason IS NOT NULL LIMIT 10000) AS rejected) AS rejected_rows, \
     idx, entry.epoch, entry.mark, data, row_ids, row_ops \
     FROM (SELECT *, EXISTS (SELECT FROM @.log WHERE idx = $1 AND mark = $2) AS has_position FROM @.head LIMIT 1) AS head \
     LEFT JOIN (SELECT *, sum(octet_length(data)) OVER (ORDER BY idx) - octet_length(data) AS before \
         FROM (SELECT * FROM @.log WHERE idx > $1 AND $3 > 0 ORDER BY idx LIMIT 4096) AS next) AS entry ON before < $3 \
-    ORDER BY idx";
+    ORDER BY idx"
+);
 
 /// It follows `READ`, so that it has the process of each takeover that `READ` has seen. A time in the future does not count, or a
 /// dead owner would seem alive after the clock was set back.
@@ -69,7 +74,7 @@ const APPEND_WITH_ROWS: &str = append!(
         (SELECT count(*) FROM (SELECT FROM @.inbox WHERE id = ANY ($6) AND entry IS NULL FOR UPDATE SKIP LOCKED) AS free))",
     ", taken AS (UPDATE @.inbox SET entry = $1 FROM added WHERE is_new AND id = ANY ($6)), \
      kept AS (UPDATE @.inbox SET (entry, reason, due_at) = (NULL, r.reason, @.retry_at(created_at, r.delay_ms)) \
-        FROM added, unnest($8, $9, $10) AS r (id, reason, delay_ms) WHERE is_new AND inbox.id = r.id AND entry = $1 - 1), \
+        FROM added, unnest($8, $9, $10) AS r (id, reason, delay_ms) WHERE is_new AND inbox.id = ANY ($8) AND inbox.id = r.id AND entry = $1 - 1), \
      settled AS (DELETE FROM @.inbox USING added WHERE is_new AND entry = $1 - 1 AND id <> ALL ($8) \
         AND id = ANY ((SELECT row_ids FROM @.log WHERE idx = $1 - 1)::bigint[]))"
 );
@@ -141,23 +146,26 @@ impl PostgresLog {
                 QUICK,
                 &[
                     (SHOW_LIFE, &life),
+                    // It precedes `READ`, which then has the new ID of a copy that has become an original.
+                    (&self.find_copy(), &[]),
                     (READ, &read),
                     (ALIVE, &[(&timeout_ms, Type::INT8)]),
                 ],
             )
             .await?;
-        let gone = || {
-            Error::invalid(
-                "the table head in PostgreSQL is empty; restart this process to create a new queue",
-            )
+        let Some(first) = rows[2].first() else {
+            return Err(Box::pin(self.begin_again()).await);
         };
-        let first = rows[1].first().ok_or_else(gone)?;
+        lock(&self.known).empty_since = None;
+        if !column(first, "is_complete")? {
+            return Err(self.incomplete());
+        }
         Ok(Poll {
-            head: head(first)?,
+            head: head(first, !rows[1].is_empty())?,
             time_ms: number(first, "time_ms")?,
-            processes: rows[2].iter().map(alive).collect::<Result<_, _>>()?,
+            processes: rows[3].iter().map(alive).collect::<Result<_, _>>()?,
             has_position: column(first, "has_position")?,
-            entries: rows[1]
+            entries: rows[2]
                 .iter()
                 .filter_map(|row| entry(row).transpose())
                 .collect::<Result<_, _>>()?,
@@ -204,18 +212,22 @@ impl PostgresLog {
             (&ids, Type::INT8_ARRAY),
             (&ops, Type::INT4_ARRAY),
         ]);
-        let mut sql = APPEND;
+        // A plain append fails by itself without the key of the log.
+        let (mut kind, mut sql) = (DURABLE.without_key_check(), APPEND);
         if settled.is_some() || !ids.is_empty() {
-            sql = APPEND_WITH_ROWS;
+            (kind, sql) = (DURABLE, APPEND_WITH_ROWS);
             parameters.extend(rejections.parameters());
         }
-        Ok(!self.query(DURABLE, sql, &parameters).await?.is_empty())
+        Ok(!self.query(kind, sql, &parameters).await?.is_empty())
     }
 
     pub(super) async fn confirm(&self, position: Position) -> Result<bool, Error> {
         let numbers = [position.index.0, position.mark.0].map(u64::cast_signed);
         let parameters = numbers.each_ref().map(|it| (it as _, Type::INT8));
-        Ok(!self.query(QUICK, CONFIRM, &parameters).await?.is_empty())
+        Ok(!self
+            .query(QUICK.without_key_check(), CONFIRM, &parameters)
+            .await?
+            .is_empty())
     }
 
     pub(super) async fn leave(&self, process: NodeId) -> Result<bool, Error> {
@@ -226,7 +238,7 @@ impl PostgresLog {
     }
 }
 
-fn head(row: &Row) -> Result<Head, Error> {
+fn head(row: &Row, is_copy: bool) -> Result<Head, Error> {
     Ok(Head {
         cluster: setup::cluster(row)?,
         epoch: Term(number(row, "head_epoch")?),
@@ -236,6 +248,7 @@ fn head(row: &Row) -> Result<Head, Error> {
         snapshot: LogIndex(number(row, "snapshot")?),
         snapshot_bytes: number(row, "snapshot_bytes")?,
         rejected_rows: number(row, "rejected_rows")?,
+        is_copy,
     })
 }
 

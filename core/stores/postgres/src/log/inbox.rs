@@ -5,19 +5,25 @@ use crate::pool::Parameter;
 use quorate_core::Error;
 use quorate_core::machine::InboxRow;
 use quorate_core::replica::store::Rejection;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-/// Returns up to 1,000 rows with about twice `$1` bytes. It skips those that an operator is changing, for which an append would wait.
+pub(super) const FETCH_ROWS_MAX: usize = 1_000;
+
+/// Returns up to `$2` rows with about twice `$1` bytes. It skips those that an operator is changing, for which an append would wait.
 /// With rows, its locks make the commit durable, and so the earlier commits of these rows. A crash could otherwise give their IDs to others.
+/// The stored size saves reading the payload. It is not valid for a row that an operator may have corrected.
 const FETCH: &str = "SELECT id, created_by, left(queue, 1000) AS queue, bytes, \
     CASE WHEN bytes <= $1 THEN payload::text END AS payload, CASE WHEN bytes <= $1 THEN options::text END AS options \
     FROM (SELECT *, sum(CASE WHEN bytes <= $1 THEN bytes ELSE 0 END) OVER (ORDER BY due_at, id) AS total \
-        FROM (SELECT * FROM @.inbox WHERE entry IS NULL AND due_at <= now() ORDER BY due_at, id LIMIT 1000 FOR UPDATE SKIP LOCKED) AS due) AS sized \
+        FROM (SELECT id, created_by, queue, payload, options, due_at, CASE WHEN reason IS NULL AND bytes > 0 THEN bytes \
+                ELSE coalesce(octet_length(payload::text), 0)::bigint + coalesce(octet_length(options::text), 0) END AS bytes \
+            FROM @.inbox WHERE entry IS NULL AND due_at <= now() ORDER BY due_at, id LIMIT $2 FOR UPDATE SKIP LOCKED) AS due) AS sized \
     WHERE total <= 2 * $1 ORDER BY due_at, id";
 
 const REJECT: &str = "UPDATE @.inbox SET (reason, due_at) = (r.reason, @.retry_at(created_at, r.delay_ms)) \
-    FROM unnest($1, $2, $3) AS r (id, reason, delay_ms) WHERE inbox.id = r.id AND entry IS NULL";
+    FROM unnest($1, $2, $3) AS r (id, reason, delay_ms) WHERE inbox.id = ANY ($1) AND inbox.id = r.id AND entry IS NULL";
 
 /// Rejections as three arrays.
 pub(super) struct Rejections<'a>(Vec<i64>, Vec<&'a str>, Vec<Option<i64>>);
@@ -56,14 +62,22 @@ impl PostgresLog {
                 bytes: number(row, "bytes")?,
             })
         };
+        let limits =
+            [InboxRow::BYTES_MAX, self.fetch_rows.load(Relaxed) as u64].map(u64::cast_signed);
+        let parameters = limits.each_ref().map(|it| (it as _, Type::INT8));
         let rows = self
-            .query(
-                DURABLE,
-                FETCH,
-                &[(&InboxRow::BYTES_MAX.cast_signed(), Type::INT8)],
-            )
+            .query(DURABLE.without_key_check(), FETCH, &parameters)
             .await?;
-        rows.iter().map(read).collect()
+        let rows = rows.iter().map(read).collect::<Result<Vec<_>, Error>>()?;
+        // A fetch locks all rows that it reads, also those that exceed its size.
+        let is_large = rows.iter().map(|it| it.bytes).sum::<u64>() > InboxRow::BYTES_MAX;
+        let next = if is_large {
+            2 * rows.len()
+        } else {
+            FETCH_ROWS_MAX
+        };
+        self.fetch_rows.store(next.min(FETCH_ROWS_MAX), Relaxed);
+        Ok(rows)
     }
 
     pub(super) async fn reject(&self, rows: &[Rejection]) -> Result<bool, Error> {

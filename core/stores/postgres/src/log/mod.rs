@@ -1,26 +1,33 @@
 //! The log of the work queue, its snapshots and its inbox, in a schema of their own. `schema.sql` has the tables.
 //!
-//! - `setup.rs`: checks or creates the schema; `calls.rs`: the log and the processes; `inbox.rs`: the rows of `enqueue`
+//! - `setup.rs`: the checks at a start; `objects.rs`: creates and upgrades the tables; `content.rs`: empty and incomplete tables
+//! - `calls.rs`: the log and the processes; `inbox.rs`: the rows of `enqueue`; `origin.rs`: copies of the tables
 //! - `snapshots.rs`: the parts of snapshots, and the removal of old rows
 
 mod calls;
+mod content;
 mod inbox;
+pub(crate) mod objects;
+mod origin;
 mod setup;
 mod snapshots;
 
 use crate::connect::Connector;
 use crate::errors;
-use crate::pool::{BEGIN, Parameter, Pool, Transaction};
+use crate::pool::{Parameter, Pool, Statement, Transaction};
+use crate::session::{begin, identifier};
 use crate::url::Host;
 use async_trait::async_trait;
 use quorate_core::error::{Code, Error, root_cause};
+use quorate_core::lock;
 use quorate_core::log::values::StoredSnapshot;
 use quorate_core::node::LogStore;
 use quorate_core::replica::store::{Call, Mark, Reply};
 use quorate_core::types::ClusterId;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
@@ -29,22 +36,53 @@ use tokio_postgres::types::FromSql;
 /// An owner polls, appends, confirms, fetches and uploads at the same time. A follower needs one connection.
 const CONNECTIONS_MAX: usize = 5;
 
-/// How a transaction begins, and how long it may take with its connection.
+pub(crate) const DEFAULT_SCHEMA: &str = "quorate";
+
+/// The way in which a transaction runs.
 #[derive(Clone, Copy)]
-struct Kind(&'static str, Duration);
+struct Kind {
+    begin: &'static str,
+    /// The time that it may take.
+    limit: Duration,
+    /// Whether it fails while the tables are being restored.
+    checks_keys: bool,
+}
+
+impl Kind {
+    const fn without_key_check(self) -> Self {
+        Self {
+            checks_keys: false,
+            ..self
+        }
+    }
+}
+
+/// The statistics of these tables date from any moment, so the planner must follow the indexes whatever it estimates.
+macro_rules! settings {
+    () => {
+        "SET LOCAL search_path TO DEFAULT; SET LOCAL enable_indexscan = on; SET LOCAL enable_seqscan = off; \
+         SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off"
+    };
+}
 
 /// It writes what must survive a crash and a failover.
-const DURABLE: Kind = Kind(BEGIN, Duration::from_secs(6));
+const DURABLE: Kind = Kind {
+    begin: begin!(settings!()),
+    limit: Duration::from_secs(6),
+    checks_keys: true,
+};
 
 /// It only reads, or its writes can be lost. A later durable commit includes them, because the server logs all in order.
-const QUICK: Kind = Kind(
-    "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off; SET LOCAL lock_timeout = '1s'; \
-     SET LOCAL idle_in_transaction_session_timeout = '2s'; SET LOCAL jit = off; SELECT pg_is_in_recovery()",
-    DURABLE.1,
-);
+const QUICK: Kind = Kind {
+    begin: begin!("SET LOCAL synchronous_commit = off; ", settings!()),
+    ..DURABLE
+};
 
 /// Like [`QUICK`], for much data.
-const BULK: Kind = Kind(QUICK.0, Duration::from_secs(60));
+const BULK: Kind = Kind {
+    limit: Duration::from_secs(60),
+    ..QUICK
+};
 
 /// The log of a work queue in one schema of a database.
 pub struct PostgresLog {
@@ -52,6 +90,12 @@ pub struct PostgresLog {
     pool: Pool,
     /// The name of the schema in quotes.
     schema: String,
+    known: Mutex<content::Known>,
+    /// Some providers withhold the system identifier of the server.
+    may_identify_server: AtomicBool,
+    upgrade_has_failed: AtomicBool,
+    /// The number of rows that the next fetch reads.
+    fetch_rows: AtomicUsize,
 }
 
 impl PostgresLog {
@@ -63,29 +107,36 @@ impl PostgresLog {
         let connector = Arc::new(Connector::new(url, password_file)?);
         Ok(Self {
             pool: Pool::new(Arc::clone(&connector), CONNECTIONS_MAX),
-            schema: format!("\"{}\"", connector.url.schema),
+            schema: identifier(connector.url.schema.as_deref().unwrap_or(DEFAULT_SCHEMA)),
             connector,
+            known: Mutex::default(),
+            may_identify_server: AtomicBool::default(),
+            upgrade_has_failed: AtomicBool::default(),
+            fetch_rows: AtomicUsize::new(inbox::FETCH_ROWS_MAX),
         })
     }
 
+    fn schema_name(&self) -> &str {
+        self.schema.trim_matches('"')
+    }
+
     /// Runs statements in one transaction, and returns the rows of each. `@` in them stands for the schema.
-    async fn run(
-        &self,
-        kind: Kind,
-        statements: &[(&str, &[Parameter<'_>])],
-    ) -> Result<Vec<Vec<Row>>, Error> {
+    async fn run(&self, kind: Kind, statements: &[Statement<'_>]) -> Result<Vec<Vec<Row>>, Error> {
+        let Kind {
+            begin,
+            limit,
+            checks_keys,
+        } = kind;
+        let check = checks_keys.then_some((content::CHECK_KEYS, &[][..]));
+        let all = statements.iter().copied().chain(check);
         let texts = Vec::from_iter(
-            statements
-                .iter()
-                .map(|(sql, _)| sql.replace('@', &self.schema)),
+            all.map(|(sql, parameters)| (sql.replace('@', &self.schema), parameters)),
         );
         let statements = Vec::from_iter(
             texts
                 .iter()
-                .zip(statements)
-                .map(|(sql, (_, parameters))| (sql.as_str(), *parameters)),
+                .map(|(sql, parameters)| (sql.as_str(), *parameters)),
         );
-        let Kind(begin, limit) = kind;
         let Ok(ended) =
             tokio::time::timeout(limit, Box::pin(self.pool.transact(begin, &statements))).await
         else {
@@ -106,7 +157,7 @@ impl PostgresLog {
         parameters: &[Parameter<'_>],
     ) -> Result<Vec<Row>, Error> {
         let mut rows = self.run(kind, &[(sql, parameters)]).await?;
-        Ok(rows.pop().unwrap_or_default())
+        Ok(rows.swap_remove(0))
     }
 
     fn failure(&self, error: &tokio_postgres::Error, host: &Host) -> Error {
@@ -127,9 +178,9 @@ impl PostgresLog {
             // A failover or a full disk can cause this for a while.
             SqlState::READ_ONLY_SQL_TRANSACTION => (Code::NoQuorum, READ_ONLY_REMEDY.into()),
             SqlState::DISK_FULL => (Code::NoQuorum, "enlarge the disk of the database".into()),
-            _ if matches!(errors::class(error), "22" | "23" | "3F" | "42") => (
+            _ if matches!(errors::class(error), "22" | "23" | "3F" | "42" | "55" | "P0") => (
                 Code::InvalidArgument,
-                "restore the tables if they were changed or dropped; if the schema belongs to something else, name another with ?schema=NAME".into(),
+                "wait for a restore in progress, or restore the tables if they were changed or dropped; if the schema belongs to something else, name another with ?schema=NAME".into(),
             ),
             _ => return errors::unavailable(host, cause),
         };
@@ -172,7 +223,10 @@ impl LogStore for PostgresLog {
         let url = &self.connector.url;
         let hosts = Vec::from_iter(url.hosts.iter().map(Host::to_string)).join(",");
         let database = url.config.get_dbname().unwrap_or(url.user());
-        format!("PostgreSQL at {hosts}/{database} (schema {})", url.schema)
+        format!(
+            "PostgreSQL at {hosts}/{database} (schema {})",
+            self.schema_name()
+        )
     }
 
     async fn open(&self, pattern: &str) -> Result<Option<ClusterId>, Error> {
@@ -184,7 +238,10 @@ impl LogStore for PostgresLog {
         cluster: ClusterId,
         snapshot: Option<&StoredSnapshot>,
     ) -> Result<ClusterId, Error> {
-        self.create_log(cluster, snapshot).await
+        let cluster = self.create_log(cluster, snapshot, None).await?;
+        lock(&self.known).cluster = Some(cluster);
+        self.try_upgrade().await;
+        Ok(cluster)
     }
 
     async fn call(&self, call: Call) -> Result<Reply, Error> {
@@ -234,6 +291,7 @@ impl LogStore for PostgresLog {
 
     async fn trim(&self, mark: Mark) -> Result<(), Error> {
         self.trim_log().await?;
+        self.try_upgrade().await;
         self.trim_parts(mark).await
     }
 }

@@ -1,16 +1,15 @@
--- The objects of version 1. `@` stands for the schema, and a line that ends with a semicolon ends a statement.
-
 CREATE TABLE @.format (
     version integer NOT NULL,
     pattern text NOT NULL
 );
 
--- It has one row, from the moment at which the log is created.
+-- It has one row, from the moment at which the log is created. `origin` tells the original tables from a copy.
 CREATE TABLE @.head (
     one     boolean PRIMARY KEY DEFAULT true CHECK (one),
     cluster text NOT NULL,
     epoch   bigint NOT NULL,
-    mark    bigint NOT NULL
+    mark    bigint NOT NULL,
+    origin  text
 );
 
 CREATE TABLE @.log (
@@ -63,7 +62,7 @@ CREATE TABLE @.inbox (
     queue      text NOT NULL,
     payload    json,
     options    json,
-    bytes      bigint GENERATED ALWAYS AS (coalesce(octet_length(payload::text), 0)::bigint + coalesce(octet_length(options::text), 0)) STORED,
+    bytes      bigint DEFAULT 0,
     created_at timestamptz NOT NULL DEFAULT now(),
     created_by text NOT NULL DEFAULT session_user,
     due_at     timestamptz DEFAULT '-infinity',
@@ -83,17 +82,3 @@ $$;
 
 CREATE VIEW @.rejected AS
     SELECT id, queue, payload, options, created_at, created_by, reason, due_at FROM @.inbox WHERE reason IS NOT NULL AND entry IS NULL;
-
--- The arguments may be text, json or jsonb, because drivers differ. `format` converts them without a cast, since the cast of a
--- caller's own type would run with the rights of this function.
-CREATE FUNCTION @.enqueue(queue text, payload anycompatible, options anycompatible DEFAULT NULL) RETURNS bigint
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE added bigint; BEGIN
-    INSERT INTO @.inbox (queue, payload, options) VALUES (
-        queue,
-        CASE WHEN payload IS NOT NULL THEN format('%s', payload)::json END,
-        CASE WHEN options IS NOT NULL THEN format('%s', options)::json END
-    ) RETURNING id INTO added; RETURN added; END
-$$;
-
-REVOKE ALL ON FUNCTION @.enqueue FROM PUBLIC;

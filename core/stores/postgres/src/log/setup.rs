@@ -1,23 +1,23 @@
-//! Checks the database and the schema at a start, and creates the schema and the log at the first one.
+//! Checks the database and the schema at a start.
 
-use super::{DURABLE, PostgresLog, QUICK, READ_ONLY_REMEDY, column, signed};
-use crate::pool::Parameter;
-use quorate_core::Error;
-use quorate_core::log::values::StoredSnapshot;
+use super::objects::VERSION;
+use super::{Kind, PostgresLog, QUICK, READ_ONLY_REMEDY, column};
 use quorate_core::node::LogStore as _;
 use quorate_core::types::ClusterId;
+use quorate_core::{Error, lock};
+use std::sync::atomic::Ordering::Relaxed;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-/// The version of `schema.sql` and of the function `append`.
-const VERSION: i32 = 1;
+/// The tables may be missing, or of another version.
+const CHECK: Kind = QUICK.without_key_check();
 
 /// The first version of PostgreSQL with the type `anycompatible`.
 const SERVER_VERSION_MIN: i32 = 130_000;
 
 /// It needs no right to the schema.
 const EXAMINE: &str = "SELECT current_setting('server_version_num')::int AS version, current_setting('server_encoding') AS encoding, \
-    current_setting('transaction_read_only') = 'on' AS is_read_only, \
+    current_setting('transaction_read_only') = 'on' AS is_read_only, has_function_privilege('pg_control_system()', 'EXECUTE') AS may_identify, \
     EXISTS (SELECT FROM pg_namespace WHERE nspname = $1) AS has_schema, \
     EXISTS (SELECT FROM pg_tables WHERE schemaname = $1 AND tablename = 'format') AS has_format";
 
@@ -25,13 +25,16 @@ const EXAMINE: &str = "SELECT current_setting('server_version_num')::int AS vers
 const DENIED: &str = "SELECT name FROM unnest('{head,log,snapshots,parts,processes,inbox}'::text[]) AS name, \
     unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) AS right_ WHERE NOT has_table_privilege('@.' || name, right_) LIMIT 1";
 
-/// Begins the log with its first entry, and with the snapshot of that entry if there is one.
-const CREATE: &str = "WITH head AS (INSERT INTO @.head (cluster, epoch, mark) SELECT $1, 1, 0 \
-        WHERE (SELECT count(*) FROM @.parts WHERE id = ANY ($4)) = cardinality($4) ON CONFLICT DO NOTHING RETURNING 1), \
-    entry AS (INSERT INTO @.log (idx, epoch, mark, data) SELECT $2, 1, 0, '' FROM head) \
-    INSERT INTO @.snapshots SELECT $2, 0, $3, $4, $5 FROM head WHERE $2 > 0";
+/// The objects that exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Found {
+    has_schema: bool,
+    pub(super) has_format: bool,
+}
 
-const CLUSTER: &str = "SELECT cluster FROM @.head";
+pub(super) fn cluster_text(id: ClusterId) -> String {
+    format!("{:032x}", id.0)
+}
 
 pub(super) fn cluster(row: &Row) -> Result<ClusterId, Error> {
     let id = u128::from_str_radix(column(row, "cluster")?, 16).map(ClusterId);
@@ -40,22 +43,31 @@ pub(super) fn cluster(row: &Row) -> Result<ClusterId, Error> {
 
 impl PostgresLog {
     pub(super) async fn set_up(&self, pattern: &str) -> Result<Option<ClusterId>, Error> {
-        let (has_schema, has_format) = self.examine().await?;
-        if !has_format
-            && let Err(error) = self.create_schema(has_schema, pattern).await
-            // Another process may have been faster.
-            && !self.examine().await?.1
+        let mut found = self.examine().await?;
+        while !found.has_format
+            && let Err(error) = self.create_objects(found.has_schema, pattern).await
         {
-            return Err(error);
+            // Another process may have been faster, or a candidate has created the schema.
+            if std::mem::replace(&mut found, self.examine().await?) == found {
+                return Err(error);
+            }
         }
-        let format = self
-            .query(QUICK, "SELECT version, pattern FROM @.format", &[])
+        self.check_format(Some(pattern)).await?;
+        self.check_rights().await?;
+        let cluster = self.check_content().await?;
+        self.try_upgrade().await;
+        let mut known = lock(&self.known);
+        (known.pattern, known.cluster) = (pattern.to_owned(), cluster);
+        Ok(cluster)
+    }
+
+    /// Fails if the tables belong to another version or pattern. Empty tables have no format.
+    pub(super) async fn check_format(&self, pattern: Option<&str>) -> Result<(), Error> {
+        let rows = self
+            .query(CHECK, "SELECT version, pattern FROM @.format", &[])
             .await?;
-        let name = self.name();
-        let [format] = &format[..] else {
-            return Err(Error::invalid(format!(
-                "the table format of {name} must have one row; restore it, or name another schema"
-            )));
+        let (name, Some(format)) = (self.name(), rows.first()) else {
+            return Ok(());
         };
         let (version, found): (i32, &str) =
             (column(format, "version")?, column(format, "pattern")?);
@@ -65,12 +77,17 @@ impl PostgresLog {
                  created them, or a newer one"
             )));
         }
-        if found != pattern {
+        if let Some(pattern) = pattern.filter(|it| *it != found) {
             return Err(Error::invalid(format!(
                 "{name} belongs to {found:?}, not to {pattern}; name another schema with ?schema=NAME"
             )));
         }
-        if let Some(denied) = self.query(QUICK, DENIED, &[]).await?.first() {
+        Ok(())
+    }
+
+    async fn check_rights(&self) -> Result<(), Error> {
+        let name = self.name();
+        if let Some(denied) = self.query(CHECK, DENIED, &[]).await?.first() {
             let (table, schema, user): (&str, _, _) = (
                 column(denied, "name")?,
                 &self.schema,
@@ -81,17 +98,14 @@ impl PostgresLog {
                  UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {user:?}"
             )));
         }
-        self.query(QUICK, CLUSTER, &[])
-            .await?
-            .first()
-            .map(cluster)
-            .transpose()
+        Ok(())
     }
 
-    /// Checks the server. Returns whether the schema exists, and whether it has the tables.
-    async fn examine(&self) -> Result<(bool, bool), Error> {
+    /// Connects, and checks the server.
+    pub(super) async fn examine(&self) -> Result<Found, Error> {
+        self.pool.connect().await?;
         let rows = self
-            .query(QUICK, EXAMINE, &[(&self.connector.url.schema, Type::TEXT)])
+            .query(CHECK, EXAMINE, &[(&self.schema_name(), Type::TEXT)])
             .await?;
         let (row, name) = (&rows[0], self.name());
         if column::<i32>(row, "version")? < SERVER_VERSION_MIN {
@@ -109,53 +123,11 @@ impl PostgresLog {
                 "{name} is read-only; {READ_ONLY_REMEDY}"
             )));
         }
-        Ok((column(row, "has_schema")?, column(row, "has_format")?))
-    }
-
-    async fn create_schema(&self, has_schema: bool, pattern: &str) -> Result<(), Error> {
-        // With IF NOT EXISTS, the role would need the right to create schemas although there is one.
-        let schema = (!has_schema).then_some("CREATE SCHEMA @");
-        let objects = include_str!("schema.sql").split_terminator(";\n");
-        let objects = objects.chain([super::calls::CREATE_APPEND]);
-        let mut statements =
-            Vec::from_iter(schema.into_iter().chain(objects).map(|sql| (sql, &[][..])));
-        let format: [Parameter<'_>; 2] = [(&VERSION, Type::INT4), (&pattern, Type::TEXT)];
-        statements.push(("INSERT INTO @.format VALUES ($1, $2)", &format));
-        // Processes that start together wait for the first one.
-        statements.insert(0, ("SET LOCAL lock_timeout = '5s'", &[]));
-        self.run(DURABLE, &statements).await.map(drop)
-    }
-
-    pub(super) async fn create_log(
-        &self,
-        id: ClusterId,
-        snapshot: Option<&StoredSnapshot>,
-    ) -> Result<ClusterId, Error> {
-        let id = format!("{:032x}", id.0);
-        let (index, rows_bytes) = snapshot.map_or((0, 0), |it| {
-            (
-                it.position.index.0.cast_signed(),
-                it.rows_bytes.cast_signed(),
-            )
-        });
-        let parts = signed(snapshot.into_iter().flat_map(|it| it.parts.iter().copied()));
-        let manifest = snapshot.map_or(&[][..], |it| &it.manifest);
-        let parameters: [Parameter<'_>; 5] = [
-            (&id, Type::TEXT),
-            (&index, Type::INT8),
-            (&rows_bytes, Type::INT8),
-            (&parts, Type::INT8_ARRAY),
-            (&manifest, Type::BYTEA),
-        ];
-        let rows = self
-            .run(DURABLE, &[(CREATE, &parameters), (CLUSTER, &[])])
-            .await?;
-        let lost = || {
-            Error::no_quorum(format!(
-                "{} has lost a part of the upload; repeat it",
-                self.name()
-            ))
-        };
-        cluster(rows[1].first().ok_or_else(lost)?)
+        self.may_identify_server
+            .store(column(row, "may_identify")?, Relaxed);
+        Ok(Found {
+            has_schema: column(row, "has_schema")?,
+            has_format: column(row, "has_format")?,
+        })
     }
 }

@@ -1,13 +1,19 @@
 //! The work queue with its log in PostgreSQL. A server takes seconds to start, so a test has several steps, each in its own schema.
 
 mod backups;
+mod connections;
 mod contract;
+mod copies;
 mod durability;
 mod enqueue;
+mod pooler;
 mod processes;
+mod restores;
 mod start;
+mod tables;
 
 use quorate_core::service::{ClusterInfo, RequestContext};
+use quorate_store_postgres::PostgresStore;
 use quorate_store_tests::postgres::{PASSWORD, Postgres};
 use quorate_work_queue::machine::{Command, Completion, Lease, LeaseRequest, Settle, Settlement};
 use quorate_work_queue::{Code, Error, JobFilter, JobView, Name, NodeConfig, Queue};
@@ -24,6 +30,11 @@ fn url(port: u16, role: &str) -> String {
 
 fn config(port: u16, schema: &str) -> NodeConfig {
     NodeConfig::in_store(format!("{}?schema={schema}", url(port, "app")))
+}
+
+/// Opens the elections of the role `app` with these parameters.
+fn elections(port: u16, parameters: &str) -> PostgresStore {
+    PostgresStore::open(&format!("{}?{parameters}", url(port, "app")), None).unwrap()
 }
 
 /// Connects as an application does, with the defaults of the server.

@@ -69,7 +69,7 @@ async fn an_unusable_database_is_explained_and_not_changed() {
     }
 }
 
-async fn assert_refused(url: &str, text: &str, is_configuration: bool) {
+pub(super) async fn assert_refused(url: &str, text: &str, is_configuration: bool) {
     let error = eventually(async || {
         let started = Queue::embedded(NodeConfig::in_store(url)).await;
         match started.expect_err(url) {
