@@ -7,12 +7,10 @@ use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::runtime::block_on;
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_core::machine::StateMachine as _;
 use quorate_core::node::LogStore as _;
 use quorate_core::runtime::settings::StoreUrl;
 use quorate_core::types::ClusterId;
 use quorate_store_postgres::{PostgresLog, Schemas};
-use quorate_work_queue::machine::QueueStateMachine;
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -97,15 +95,19 @@ impl Store {
 
 impl Schema {
     fn run(self, url: Option<&str>, output: Output) -> Outcome {
+        if matches!(self.pattern, Some(Replicated::LeaderElection)) && self.schema.is_some() {
+            return Err(Failure::config(
+                "--schema applies only to the work queue; use --election-schema",
+            ));
+        }
         let schemas = Schemas::new(url, self.schema.as_deref(), self.election_schema.as_deref());
         let schemas = schemas.map_err(|error| failure_of(&error))?;
-        let queue = || schemas.log_sql(QueueStateMachine::NAME);
         let sql = match (self.pattern, self.upgrade) {
             (Some(Replicated::LeaderElection), true) => String::new(),
             (_, true) => schemas.upgrade_sql(),
             (Some(Replicated::LeaderElection), false) => schemas.elections_sql(),
-            (Some(Replicated::WorkQueue), false) => queue(),
-            (None, false) => format!("{}\n{}", queue(), schemas.elections_sql()),
+            (Some(Replicated::WorkQueue), false) => schemas.log_sql(),
+            (None, false) => format!("{}\n{}", schemas.log_sql(), schemas.elections_sql()),
         };
         output.print_text(&sql, &json!({"sql": sql}))
     }

@@ -56,8 +56,8 @@ pub const MEMORY_BYTES: Setting = Setting("QUORATE_MEMORY_BYTES", "NodeConfig::m
 /// versions recognize that state.
 #[doc(hidden)]
 pub const COPIED_STORE: &str =
-    "the queue was copied or moved from another database, so it deletes no blobs and no backups";
+    "the tables of the queue were copied, moved or emptied, so it deletes no blobs and no backups";
 /// The remedy for that state.
 #[doc(hidden)]
-pub const DECLARE_STORE: &str = "run `quorate store declare copy` on this database, or `quorate store declare original` if it \
-    replaces the other one";
+pub const DECLARE_STORE: &str = "run `quorate store declare copy` on this database, or `quorate store declare original` if no \
+    other one continues this queue";

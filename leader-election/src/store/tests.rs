@@ -40,7 +40,12 @@ impl Store {
     }
 
     fn claim(&self) -> Claim {
-        lock(&self.0).stored.clone().unwrap().record.claim
+        lock(&self.0)
+            .stored
+            .clone()
+            .expect("it exists")
+            .record
+            .claim
     }
 }
 
@@ -200,7 +205,7 @@ async fn a_follower_retries_its_first_write() {
         lock(&store.0).write_error = None;
     };
     let campaign = follower.campaign("e").timeout(MINUTE * 5).into_future();
-    tokio::join!(campaign, outage).0.unwrap();
+    assert!(tokio::join!(campaign, outage).0.is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Translates the errors of the driver. Each text names the server and the remedy.
 
 use crate::row;
+use crate::session::identifier;
 use crate::url::{Host, Url};
 use quorate_core::error::{Code, Error, root_cause};
 use std::error::Error as _;
@@ -37,8 +38,7 @@ pub(crate) fn no_schema(host: &Host, user: &str) -> Error {
 
 /// Translates a failure to connect or to log in.
 pub(crate) fn of_login(error: &tokio_postgres::Error, host: &Host, user: &str) -> Error {
-    const PASSWORD: &str =
-        "check the user, the password in the URL or in the password file, and pg_hba.conf";
+    const PASSWORD: &str = "check the user, the password in the URL or in the password file or the line of passfile for this server, and pg_hba.conf";
     let cause = cause(error);
     let (code, remedy) = if let Some(error) = error.as_db_error() {
         // PgBouncer has one code for all its errors.
@@ -102,6 +102,10 @@ pub(crate) fn of_statement(
     url: &Url,
 ) -> Error {
     let (user, table) = (url.user(), row::table_in(url.election_schema.as_deref()));
+    let schema = url
+        .election_schema
+        .as_deref()
+        .map_or_else(|| "<schema>".to_owned(), identifier);
     let cause = cause(error);
     let Some(error) = error.as_db_error() else {
         return unavailable(host, cause);
@@ -111,12 +115,12 @@ pub(crate) fn of_statement(
         (&SqlState::INSUFFICIENT_PRIVILEGE, Verb::Create) => (
             Code::Forbidden,
             format!(
-                "run the output of `quorate store schema leader-election` as another role, or run: GRANT CREATE ON SCHEMA <schema> TO {user:?}"
+                "run the output of `quorate store schema leader-election` as another role, or if the schema exists, run: GRANT CREATE ON SCHEMA {schema} TO {user:?}"
             ),
         ),
         (&SqlState::INSUFFICIENT_PRIVILEGE, _) if error.message().contains("for schema") => (
             Code::Forbidden,
-            format!("run: GRANT USAGE ON SCHEMA <schema> TO {user:?}"),
+            format!("run: GRANT USAGE ON SCHEMA {schema} TO {user:?}"),
         ),
         (&SqlState::INSUFFICIENT_PRIVILEGE, Verb::Select) => (
             Code::Forbidden,

@@ -5,6 +5,7 @@ mod errors;
 mod listen;
 #[cfg(feature = "log")]
 mod log;
+mod path;
 mod pool;
 mod row;
 mod schemas;

@@ -119,7 +119,7 @@ impl Pool {
                 Err(Ok(pooled)) => idle.put(pooled),
                 // If all logins are this slow, no caller ever sees the cause.
                 Err(Err(error)) if begun.elapsed() > UNREACHABLE_AFTER => {
-                    tracing::warn!(%error, "a slow login has failed")
+                    tracing::warn!(%error, "a slow login has failed");
                 }
                 _ => {}
             }
@@ -139,7 +139,7 @@ impl Pool {
         pooled
     }
 
-    /// Runs statements in one transaction. `begin` is from [`crate::session::begin`].
+    /// Runs statements in one transaction. `begin` must make it READ WRITE, which fails on a standby.
     pub(crate) async fn transact(
         &self,
         begin: &str,

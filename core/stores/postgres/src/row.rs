@@ -55,7 +55,7 @@ pub(crate) struct Values<'a> {
     since: Option<SystemTime>,
     revoked_by: Option<String>,
     revoked_reason: Option<String>,
-    /// A counter would repeat after a deletion or a restore.
+    /// A counter would repeat after a deletion or a restore. It is negative, unless version 0.1.1 has written the row.
     pub(crate) version: i64,
 }
 
@@ -83,7 +83,7 @@ impl<'a> Values<'a> {
             since: holder.map(|holder| holder.since.to_system_time()),
             revoked_by: revoked.map(|revoked| escape(&revoked.by)),
             revoked_reason: revoked.map(|revoked| escape(&revoked.reason)),
-            version: rand::random_range(0..i64::MAX),
+            version: rand::random_range(i64::MIN..0),
         })
     }
 

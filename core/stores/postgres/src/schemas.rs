@@ -1,7 +1,7 @@
 //! The SQL that creates the tables, for tools that run migrations.
 
 use crate::row;
-use crate::session::identifier;
+use crate::session::{identifier, literal};
 use crate::url::{self, Url};
 use quorate_core::Error;
 
@@ -51,12 +51,11 @@ impl Schemas {
         )
     }
 
-    /// Returns the statements that create the objects of a log for the state machine with this name.
+    /// Returns the statements that create the objects of a log. They add no row, so the rows of another log can follow.
     #[cfg(feature = "log")]
-    pub fn log_sql(&self, pattern: &str) -> String {
+    pub fn log_sql(&self) -> String {
         let schema = self.log_schema();
-        create_schema(schema)
-            + &crate::log::objects::create(pattern).replace('@', &identifier(schema))
+        create_schema(schema) + &crate::log::objects::create().replace('@', &identifier(schema))
     }
 
     /// Returns the statements that upgrade the objects of version 0.1.1.
@@ -71,6 +70,14 @@ impl Schemas {
     }
 }
 
+/// With IF NOT EXISTS, the role would need the right to create schemas although there is one.
 fn create_schema(name: &str) -> String {
-    format!("CREATE SCHEMA IF NOT EXISTS {};\n\n", identifier(name))
+    let (text, name) = (literal(name), identifier(name));
+    let block = format!(
+        "BEGIN IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = {text}) THEN CREATE SCHEMA {name}; END IF; END"
+    );
+    match name.contains('$') {
+        true => format!("DO {};\n\n", literal(&block)),
+        false => format!("DO $$ {block} $$;\n\n"),
+    }
 }

@@ -1,21 +1,17 @@
 //! Finds or creates the table of elections, and runs statements on it.
-//!
-//! Without `election_schema`, the table is on the *configured* path: the `search_path` in the URL, or else that of a new session.
-//! Version 0.1.1 uses the path of the session, which a pooler can set for all its clients. A table that only this path shows is
-//! therefore used until the configured path has one. Such a move is safe, because a new row has no leader for one TTL.
 
 use crate::connect::Connector;
 use crate::errors::{self, Verb};
-use crate::pool::{Parameter, Pool, Statement, Transaction};
-use crate::row::{self, TABLE};
+use crate::path::{self, FOUND_IN};
+use crate::pool::{Parameter, Pool, Transaction};
+use crate::row;
 use crate::session::{begin, identifier, literal};
 use quorate_core::{Error, lock};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
 use tokio_postgres::{Row, SimpleQueryMessage};
 
 /// A call that waits for a locked row occupies one connection, and leaves the others to other elections.
@@ -26,13 +22,10 @@ const RESTORE_WAIT: Duration = Duration::from_secs(30);
 
 const BEGIN: &str = begin!("SET LOCAL search_path TO DEFAULT");
 
-/// An expression for the schema on the present path that has the table.
-const FOUND_IN: &str = "(SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace \
-    WHERE pg_class.oid = to_regclass('quorate_elections') AND relpersistence <> 't')";
-
-/// Returns whether the path has no schema. Temporary tables come first unless the path names them.
-const END_PATH: &str = "SELECT CASE WHEN current_schema() IS NOT NULL \
-    THEN set_config('search_path', current_setting('search_path') || ',pg_temp', true) END IS NULL";
+/// Finds the table in a schema that the server skips on the path, because the role may not use it.
+const HIDDEN: &str = "SELECT quote_ident(nspname) FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace \
+    WHERE relname = 'quorate_elections' AND NOT has_schema_privilege(relnamespace, 'USAGE') \
+    AND nspname = ANY (regexp_split_to_array(replace(current_setting('search_path'), '\"', ''), ' *, *'))";
 
 /// What this process has seen of the table.
 #[derive(Clone, Copy)]
@@ -58,10 +51,12 @@ impl Table {
     pub(crate) fn new(connector: Arc<Connector>) -> Self {
         let schema = connector.url.election_schema.as_deref();
         if let (Some(ignored), None) = (&connector.url.schema, schema) {
-            tracing::warn!(
+            // A program can open its store twice.
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| { tracing::warn!(
                 "schema={ignored} applies only to the work queue, so these elections compete with those of other schemas; to separate \
                  them, stop all their candidates, and add election_schema={ignored} to the URL"
-            );
+            );});
         }
         Self {
             pool: Pool::new(Arc::clone(&connector), CONNECTIONS_MAX),
@@ -77,61 +72,8 @@ impl Table {
     }
 
     async fn choose_path(&self) -> Result<String, Error> {
-        let path = self.connector.url.search_path();
-        let fallback = self.fallback(path.as_deref()).await?;
-        let path = path.map_or_else(
-            || "current_setting('search_path')".to_owned(),
-            |it| literal(&it),
-        );
-        let fallback = fallback.map_or_else(|| "NULL".to_owned(), |it| literal(&identifier(&it)));
-        Ok(format!(
-            "{BEGIN}; SELECT FROM set_config('search_path', concat_ws(',', nullif({path}, ''), {fallback}), true); {END_PATH}"
-        ))
-    }
-
-    /// Returns the schema in which version 0.1.1 finds the table, if the configured path has none.
-    async fn fallback(&self, path: Option<&str>) -> Result<Option<String>, Error> {
-        let look = format!(
-            "SELECT current_schemas(false)::text, {FOUND_IN}, (SELECT count(*) > 1 FROM pg_class WHERE relname = '{TABLE}')"
-        );
-        let statements: [Statement<'_>; 5] = [
-            (&look, &[]),
-            ("SET LOCAL search_path TO DEFAULT", &[]),
-            (&look, &[]),
-            (
-                "SELECT set_config('search_path', $1, true)",
-                &[(&path, Type::TEXT)],
-            ),
-            (&look, &[]),
-        ];
-        let Transaction { host, rows, .. } = self.pool.transact(begin!(), &statements).await?;
-        let failed = |error| errors::of_statement(&error, Verb::Select, &host, &self.connector.url);
-        let rows = rows.map_err(failed)?;
-        let read = |at: usize| -> Result<(String, Option<String>, bool), _> {
-            let row = &rows[at][0];
-            Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
-        };
-        let (session_path, of_session, has_several) = read(0).map_err(failed)?;
-        let (_, of_login, _) = read(2).map_err(failed)?;
-        let (configured_path, configured, _) = read(4).map_err(failed)?;
-        let is_clear = configured.is_some() && (of_session.is_none() || of_session == configured);
-        if session_path == configured_path || is_clear {
-            return Ok(None);
-        }
-        let doubt = format!(
-            "the pooler at {host} or one of its clients has set the search_path to {session_path} instead of {configured_path}; add \
-             election_schema to the URL, with the schema whose table {TABLE} the other candidates use"
-        );
-        let fallback = match (configured, of_login, of_session) {
-            (Some(_), ..) => None,
-            // The pooler ignores the options of the URL.
-            (None, Some(schema), _) => Some(schema),
-            // Each candidate could find another one.
-            (None, None, Some(_)) if has_several => return Err(Error::invalid(doubt)),
-            (None, None, schema) => schema,
-        };
-        tracing::warn!("{doubt}");
-        Ok(fallback)
+        let path = path::choose(&self.pool, &self.connector.url).await?;
+        Ok(format!("{BEGIN}; {path}"))
     }
 
     /// Returns the rows of a committed statement, or `None` if the table or its schema is missing.
@@ -188,9 +130,22 @@ impl Table {
                 "the table {name} in PostgreSQL was dropped; it is created again unless a restore does that within {RESTORE_WAIT:?}"
             )));
         }
+        let url = &self.connector.url;
+        if url.election_schema.is_none()
+            && let Some(hidden) = self
+                .run(Verb::Create, HIDDEN, &[])
+                .await?
+                .unwrap_or_default()
+                .first()
+        {
+            let (schema, user): (&str, _) = (hidden.try_get(0).unwrap_or_default(), url.user());
+            return Err(Error::forbidden(format!(
+                "the role {user:?} cannot see the table {name} on its search_path in PostgreSQL; run: GRANT USAGE ON SCHEMA {schema} TO {user:?}"
+            )));
+        }
         let table = row::create(name);
         if self.run(Verb::Create, &table, &[]).await?.is_none()
-            && let Some(schema) = &self.connector.url.election_schema
+            && let Some(schema) = &url.election_schema
         {
             self.run(
                 Verb::Create,

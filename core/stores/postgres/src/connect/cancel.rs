@@ -20,11 +20,11 @@ impl Connection {
         match host.address {
             Some(address) => {
                 self.cancel_on(TcpStream::connect((address, host.port)).await)
-                    .await
+                    .await;
             }
             None => {
                 self.cancel_on(UnixStream::connect(host.socket_path()).await)
-                    .await
+                    .await;
             }
         }
     }

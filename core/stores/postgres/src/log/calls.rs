@@ -73,8 +73,8 @@ const APPEND_WITH_ROWS: &str = append!(
     " AND (EXISTS (SELECT FROM @.log WHERE idx = $1) OR cardinality($6) = \
         (SELECT count(*) FROM (SELECT FROM @.inbox WHERE id = ANY ($6) AND entry IS NULL FOR UPDATE SKIP LOCKED) AS free))",
     ", taken AS (UPDATE @.inbox SET entry = $1 FROM added WHERE is_new AND id = ANY ($6)), \
-     kept AS (UPDATE @.inbox SET (entry, reason, due_at) = (NULL, r.reason, @.retry_at(created_at, r.delay_ms)) \
-        FROM added, unnest($8, $9, $10) AS r (id, reason, delay_ms) WHERE is_new AND inbox.id = ANY ($8) AND inbox.id = r.id AND entry = $1 - 1), \
+     kept AS (UPDATE @.inbox SET (entry, reason, due_at) = (NULL, $9[array_position($8, id)], @.retry_at(created_at, $10[array_position($8, id)])) \
+        FROM added WHERE is_new AND id = ANY ($8) AND entry = $1 - 1), \
      settled AS (DELETE FROM @.inbox USING added WHERE is_new AND entry = $1 - 1 AND id <> ALL ($8) \
         AND id = ANY ((SELECT row_ids FROM @.log WHERE idx = $1 - 1)::bigint[]))"
 );

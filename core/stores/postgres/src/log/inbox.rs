@@ -22,8 +22,9 @@ const FETCH: &str = "SELECT id, created_by, left(queue, 1000) AS queue, bytes, \
             FROM @.inbox WHERE entry IS NULL AND due_at <= now() ORDER BY due_at, id LIMIT $2 FOR UPDATE SKIP LOCKED) AS due) AS sized \
     WHERE total <= 2 * $1 ORDER BY due_at, id";
 
-const REJECT: &str = "UPDATE @.inbox SET (reason, due_at) = (r.reason, @.retry_at(created_at, r.delay_ms)) \
-    FROM unnest($1, $2, $3) AS r (id, reason, delay_ms) WHERE inbox.id = ANY ($1) AND inbox.id = r.id AND entry IS NULL";
+/// With wrong statistics, a join with the arrays would be a slow nested loop.
+const REJECT: &str = "UPDATE @.inbox SET (reason, due_at) = ($2[array_position($1, id)], @.retry_at(created_at, $3[array_position($1, id)])) \
+    WHERE id = ANY ($1) AND entry IS NULL";
 
 /// Rejections as three arrays.
 pub(super) struct Rejections<'a>(Vec<i64>, Vec<&'a str>, Vec<Option<i64>>);

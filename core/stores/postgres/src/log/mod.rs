@@ -170,8 +170,8 @@ impl PostgresLog {
             SqlState::INSUFFICIENT_PRIVILEGE => (
                 Code::Forbidden,
                 format!(
-                    "connect as the role that owns the schema; before the first start, an administrator runs: CREATE SCHEMA {schema} \
-                     AUTHORIZATION {user:?}"
+                    "connect as the role that owns the schema, or GRANT the missing right; if the schema does not exist, an administrator \
+                     runs: CREATE SCHEMA {schema} AUTHORIZATION {user:?}"
                 ),
             ),
             SqlState::LOCK_NOT_AVAILABLE => (Code::NoQuorum, "end the transaction that holds the lock, which pg_locks shows".into()),
@@ -252,8 +252,12 @@ impl LogStore for PostgresLog {
                 bytes_max,
                 timeout,
             } => {
-                let poll = self.poll(&process, after, bytes_max, timeout).await?;
-                return Ok(Reply::Polled(Box::new(poll)));
+                let poll = self.poll(&process, after, bytes_max, timeout).await;
+                if poll.as_ref().is_err_and(|it| it.code == Code::Forbidden) {
+                    // The role may have lost the right to identify the server.
+                    Box::pin(self.examine()).await?;
+                }
+                return Ok(Reply::Polled(Box::new(poll?)));
             }
             Call::Fetch => return self.fetch().await.map(Reply::Rows),
             Call::TakeOver {

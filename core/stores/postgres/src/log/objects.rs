@@ -23,12 +23,11 @@ const IS_UPGRADED: &str =
     "SELECT FROM pg_attribute WHERE attrelid = '@.head'::regclass AND attname = 'origin'";
 
 /// Returns the script that fills an empty schema.
-pub(crate) fn create(pattern: &str) -> String {
+pub(crate) fn create() -> String {
     format!(
-        "{}\n{CREATE_APPEND};\n\n{}\nREVOKE ALL ON FUNCTION @.enqueue FROM PUBLIC;\n\nINSERT INTO @.format VALUES ({VERSION}, {});\n",
+        "{}\n{CREATE_APPEND};\n\n{}\nREVOKE ALL ON FUNCTION @.enqueue FROM PUBLIC;\n",
         include_str!("schema.sql"),
-        include_str!("enqueue.sql"),
-        literal(pattern)
+        include_str!("enqueue.sql")
     )
 }
 
@@ -49,7 +48,11 @@ impl PostgresLog {
         } else {
             "CREATE SCHEMA @;\n\n"
         };
-        let script = format!("{schema}{}", create(pattern));
+        let script = format!(
+            "{schema}{}\nINSERT INTO @.format VALUES ({VERSION}, {})",
+            create(),
+            literal(pattern)
+        );
         // Processes that start together wait for the first one.
         let statements = statements("SET LOCAL lock_timeout = '5s'", &script);
         self.run(DURABLE, &statements).await.map(drop)

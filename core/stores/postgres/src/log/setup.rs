@@ -43,6 +43,7 @@ pub(super) fn cluster(row: &Row) -> Result<ClusterId, Error> {
 
 impl PostgresLog {
     pub(super) async fn set_up(&self, pattern: &str) -> Result<Option<ClusterId>, Error> {
+        self.pool.connect().await?;
         let mut found = self.examine().await?;
         while !found.has_format
             && let Err(error) = self.create_objects(found.has_schema, pattern).await
@@ -101,9 +102,8 @@ impl PostgresLog {
         Ok(())
     }
 
-    /// Connects, and checks the server.
+    /// Checks the server.
     pub(super) async fn examine(&self) -> Result<Found, Error> {
-        self.pool.connect().await?;
         let rows = self
             .query(CHECK, EXAMINE, &[(&self.schema_name(), Type::TEXT)])
             .await?;

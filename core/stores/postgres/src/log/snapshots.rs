@@ -2,10 +2,10 @@
 
 use super::{BULK, DURABLE, PostgresLog, column, number, signed};
 use crate::pool::Parameter;
-use quorate_core::Error;
 use quorate_core::log::values::StoredSnapshot;
 use quorate_core::replica::store::{Mark, Position};
 use quorate_core::types::LogIndex;
+use quorate_core::{Error, lock};
 use tokio_postgres::types::Type;
 
 const ADD: &str = "WITH owner AS (SELECT FROM @.head WHERE mark = $1 FOR SHARE) \
@@ -58,11 +58,17 @@ impl PostgresLog {
     }
 
     pub(super) async fn insert_part(&self, data: &[u8]) -> Result<u64, Error> {
-        let sql = "INSERT INTO @.parts (data) VALUES ($1) RETURNING id";
-        number(
-            &self.query(BULK, sql, &[(&data, Type::BYTEA)]).await?[0],
-            "id",
-        )
+        // In tables that were just emptied, a part would look like the beginning of a restore.
+        let sql = "INSERT INTO @.parts (data) SELECT $1 WHERE $2 OR EXISTS (SELECT FROM @.head) RETURNING id";
+        let is_restore = lock(&self.known).cluster.is_none();
+        let rows = self
+            .query(
+                BULK,
+                sql,
+                &[(&data, Type::BYTEA), (&is_restore, Type::BOOL)],
+            )
+            .await?;
+        number(rows.first().ok_or_else(|| self.incomplete())?, "id")
     }
 
     pub(super) async fn select_part(&self, id: u64) -> Result<Option<Vec<u8>>, Error> {

@@ -3,6 +3,7 @@
 use super::{config, connect, elections, start, wait_for_payloads};
 use crate::contract::{held, name, put, versions_before};
 use quorate_core::store::LeaseStore as _;
+use quorate_store_postgres::Schemas;
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::Postgres;
 
@@ -89,6 +90,13 @@ async fn the_table_stays_where_the_release_has_put_it() {
     assert_eq!(store.get(&name("a")).await, written.map(Some));
     assert_eq!(server.sql(SCHEMAS).await, "live\no'\"\\\npublic");
 
+    // A candidate of the release, whose versions are positive, would not follow them there.
+    server
+        .sql("UPDATE live.quorate_elections SET (version, renewed_at) = (1, now() + '1 hour')")
+        .await;
+    let error = elections(port, "pgbouncer=true").ping().await.unwrap_err();
+    assert!(error.detail.contains("add election_schema"), "{error}");
+
     // The role that a login sets stays in effect.
     server.sql("CREATE ROLE team; GRANT team TO app; CREATE SCHEMA AUTHORIZATION team; ALTER ROLE app SET role = team").await;
     server.sql("DROP TABLE public.quorate_elections").await;
@@ -99,4 +107,32 @@ async fn the_table_stays_where_the_release_has_put_it() {
         server.sql("SELECT token FROM team.quorate_elections").await,
         "5"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and PgBouncer"]
+async fn another_role_causes_no_second_table() {
+    let server = Postgres::new().await;
+    let (port, _pooler) = server.pgbouncer().await;
+    server
+        .sql("CREATE ROLE team; GRANT team TO app; CREATE SCHEMA AUTHORIZATION team")
+        .await;
+    // This role may not create schemas.
+    let migration = Schemas::new(None, None, Some("team"))
+        .unwrap()
+        .elections_sql();
+    server.sql(&format!("SET ROLE team; {migration}")).await;
+    change_sessions(port, "SET ROLE team").await;
+    put(&elections(port, "pgbouncer=true"), "a", &held(1))
+        .await
+        .unwrap();
+
+    server
+        .sql("REVOKE team FROM app; ALTER ROLE app SET search_path = team, public")
+        .await;
+    let error = put(&elections(server.port(), ""), "a", &held(2))
+        .await
+        .unwrap_err();
+    assert!(error.detail.contains("USAGE ON SCHEMA team"), "{error}");
+    assert_eq!(server.sql(SCHEMAS).await, "team");
 }

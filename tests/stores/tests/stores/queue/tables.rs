@@ -1,10 +1,11 @@
 //! Proves the upgrade of the released tables, and that the queue works with the statistics, publications and triggers of others.
 
 use super::start::assert_refused;
-use super::{config, elections, start, url, wait_for_payloads, wait_for_rows};
+use super::{config, elections, start, url, wait_for_payloads, wait_for_rows, wait_for_status};
 use crate::contract::{held, put};
 use crate::released::postgres_with;
-use quorate_store_postgres::Schemas;
+use quorate_core::node::LogStore as _;
+use quorate_store_postgres::{PostgresLog, Schemas};
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::{PASSWORD, Postgres};
 use quorate_work_queue::NodeConfig;
@@ -101,4 +102,37 @@ async fn errors_keep_the_detail_and_the_hint() {
         .await
         .unwrap_err();
     assert!(error.detail.contains(text), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn rows_move_into_the_tables_of_a_migration_without_their_sequences() {
+    let server = Postgres::new().await;
+    let config = config(server.port(), "quorate");
+    start(config.clone()).await.shutdown().await;
+    server.sql("SELECT quorate.enqueue('q', '1')").await;
+    let rows = server
+        .dump_with("--data-only --inserts --exclude-table-data=quorate.*_seq")
+        .await;
+    let migration = Schemas::new(None, None, None).unwrap().log_sql();
+    server
+        .sql(&format!(
+            "DROP SCHEMA quorate CASCADE; SET ROLE app; {migration} {rows}"
+        ))
+        .await;
+    let log = PostgresLog::open(&url(server.port(), "app"), None).unwrap();
+    log.declare(None).await.unwrap();
+    server.sql("SELECT quorate.enqueue('q', '2')").await;
+    let node = start(config).await;
+    wait_for_payloads(&node, "q", &["1", "2"]).await;
+
+    // A process that may no longer identify the server polls again, and does not take the tables for a copy.
+    server.sql("REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC; SELECT quorate.enqueue('no name', '3')").await;
+    wait_for_status(&node, |it| it.reason.starts_with("rejected rows")).await;
+    node.shutdown().await;
+
+    // An upload in progress leaves nothing in emptied tables.
+    log.open("work-queue").await.unwrap();
+    server.sql("TRUNCATE quorate.head").await;
+    log.put_part(b"part").await.unwrap_err();
 }
