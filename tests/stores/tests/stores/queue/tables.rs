@@ -14,7 +14,11 @@ use quorate_work_queue::NodeConfig;
 #[ignore = "needs PostgreSQL"]
 async fn the_released_tables_work_before_their_upgrade_and_then_equal_new_ones() {
     let server = postgres_with("work-queue/postgres.sql").await;
-    let definitions = async || server.dump_with("--schema-only --no-privileges").await;
+    let definitions = async || {
+        let dump = server.dump_with("--schema-only --no-privileges").await;
+        // PostgreSQL 13 keeps a cast that the newer server of the corpus has added.
+        dump.replace("((60)::numeric)::double", "(60)::double")
+    };
     let (old, dump) = (
         definitions().await,
         server.dump_with("--clean --inserts").await,
