@@ -53,10 +53,12 @@ impl Table {
         if let (Some(ignored), None) = (&connector.url.schema, schema) {
             // A program can open its store twice.
             static WARNING: Once = Once::new();
-            WARNING.call_once(|| { tracing::warn!(
-                "schema={ignored} applies only to the work queue, so these elections compete with those of other schemas; to separate \
-                 them, stop all their candidates, and add election_schema={ignored} to the URL"
-            );});
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    "schema={ignored} applies only to the work queue, so these elections compete with those of other schemas; to separate \
+                     them, stop all their candidates, and add election_schema={ignored} to the URL"
+                );
+            });
         }
         Self {
             pool: Pool::new(Arc::clone(&connector), CONNECTIONS_MAX),
