@@ -73,7 +73,7 @@ pub use blobs::{BlobEntry, BlobError, Blobs};
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, BlobSettings,
     BlobStoreView, BlobUsage, ChildView, Concurrency, Counts, Dedupe, DedupeUntil, Dependency,
-    DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobId, JobRules, JobView,
+    DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobId, JobRules, JobView, JoinBy,
     KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order, Origin, Overlap,
     PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent, QueueView, Rate,
     Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView, Schedule,

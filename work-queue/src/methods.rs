@@ -62,6 +62,8 @@ macro_rules! methods {
                     [check: spec.check(pipeline), apply: put_pipeline(&pipeline, *spec)];
                 delete_pipeline DeletePipelineRequest Done = DeletePipeline { pipeline }
                     [check: Ok(()), apply: delete_pipeline(&pipeline)];
+                clean_pipeline CleanPipelineRequest CountResponse = CleanPipeline { pipeline }
+                    [check: Ok(()), apply: clean_pipeline(&pipeline)];
                 start_run StartRunRequest StartRunResponse = StartRun { pipeline, run }
                     [check: pipeline::new_run(run), apply: start_run(&pipeline, *run)];
                 feed_run FeedRunRequest CountResponse = FeedRun { pipeline, run, first, items, close }
@@ -106,6 +108,7 @@ macro_rules! methods {
                 run_results RunResultsRequest ListItemsResponse = RunResults {
                     pipeline, run, from = page_token, limit = page_size
                 };
+                get_cache_entry GetCacheEntryRequest CacheLookup = CacheEntry { pipeline, queue, key };
                 job_items JobItemsRequest ListItemsResponse = JobItems { job, from = page_token, limit = page_size };
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::blobs::OWN;
 use crate::check;
-use crate::machine::{Answer, Command, Query, QueueStateMachine, Renewal, Renewed, Reply};
+use crate::machine::{Answer, Command, Query, QueueStateMachine, Renewal, Renewed, Reply, limits};
 use crate::service::{ClusterInfo, QueueService, RequestContext};
 use crate::{NodeConfig, StartError};
 use async_trait::async_trait;
@@ -97,7 +97,13 @@ impl QueueService for QueueNode {
         let mut timeout = caller.timeout;
         if check::depends_on_level(&command) {
             let begin = Instant::now();
-            check::at_level(&mut command, Box::pin(self.active_level(timeout)).await?)?;
+            // A level never falls, so the leader is asked only if this node has not applied the one that matters.
+            let needed = command.needed_level().map_or(limits::DISK_LEVEL, |it| it.0);
+            let level = match self.applied_level() {
+                applied if applied >= needed => applied,
+                _ => Box::pin(self.active_level(timeout)).await?,
+            };
+            check::at_level(&mut command, level)?;
             timeout = timeout.saturating_sub(begin.elapsed());
         }
         if let Command::CollectBlobs {

@@ -8,15 +8,16 @@
 use crate::check::within;
 use crate::machine::{
     Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, BlobSettings,
-    BlobStoreView, BlobUsage, ChildView, Command, Completion, Counts, Dedupe, DedupeUntil,
-    Dependency, DependencyId, EventKind, Failure, Fairness, FolderState, Handover, Item,
-    ItemPosition, ItemView, JobChange, JobId, JobRules, JobView, Lease, LeaseId, LeaseRequest,
-    Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order, Origin, Overlap, PipelineSpec,
-    PipelineView, Position, Progress, Quarantine, Query, QueueEvent, QueueView, Redrive, Renewal,
-    Renewed, Reply, Resource, Resources, Rule, RunId, RunState, RunView, Schedule, ScheduleView,
-    SessionId, Settings, Settle, Settled, Settlement, Sharing, Speculation, Stage, StageInfo,
-    StageJob, StageKind, StageState, StageView, State, Subject, Tick, Waiting, WorkerJob,
-    WorkerQueue, WorkerState, WorkerView, unexpected_reply,
+    BlobStoreView, BlobUsage, CacheAction, CacheKey, CacheLookup, CacheNote, ChildView, Command,
+    Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure,
+    Fairness, FolderState, Handover, Item, ItemPosition, ItemView, JobChange, JobId, JobRules,
+    JobView, JoinBy, Lease, LeaseId, LeaseRequest, Missed, NewJob, NewRun, OnDead,
+    OnDeadDependency, Order, Origin, Overlap, PipelineSpec, PipelineView, Position, Progress,
+    Quarantine, Query, QueueEvent, QueueView, Redrive, Renewal, Renewed, Reply, Resource,
+    Resources, Rule, RunId, RunState, RunView, Schedule, ScheduleView, SessionId, Settings, Settle,
+    Settled, Settlement, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind, StageState,
+    StageView, State, Subject, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView,
+    unexpected_reply,
 };
 use crate::methods::methods;
 use bytes::Bytes;
@@ -147,15 +148,11 @@ values! {
     Option<RunId> = String, |next| page_token(next), |pb| page_start(&pb);
     Option<ItemPosition> = String, |next| page_token(next), |pb| page_start(&pb);
     Box<Handover> = Box<pb::Handover>, |handover| Box::new((*handover).into_pb()), |pb| Handover::from_pb(*pb).map(Self::new);
+    Box<CacheNote> = Box<pb::CacheNote>, |note| Box::new((*note).into_pb()), |pb| CacheNote::from_pb(*pb).map(Self::new);
     Box<StageInfo> = Box<pb::StageInfo>, |stage| Box::new((*stage).into_pb()), |pb| StageInfo::from_pb(*pb).map(Self::new);
     Box<PipelineSpec> = Option<pb::PipelineSpec>, |spec| (*spec).into_pb(), |pb| PipelineSpec::from_pb(pb).map(Self::new);
     Box<NewRun> = Option<pb::NewRun>, |run| Some((*run).into_pb()), |pb| NewRun::from_pb(pb.unwrap_or_default()).map(Self::new);
     StageJob = Option<pb::StageJob>, |job| Some(job.into_pb()), |pb| Self::from_pb(pb.unwrap_or_default());
-    BTreeMap<String, Name> = Vec<pb::Route>, |routes| Vec::from_iter(routes).into_pb(), |pb| {
-        let (len, routes) = (pb.len(), Self::from_iter(Vec::<(String, Name)>::from_pb(pb)?));
-        ensure!(routes.len() == len, InvalidArgument, "a route occurs more than once; use each name once");
-        Ok(routes)
-    };
     BlobSettings = Option<pb::BlobSettings>, |settings| Some(pb::BlobSettings {
         keep_ms: Some(settings.keep_ms), interval_ms: Some(settings.interval_ms), quota_bytes: settings.quota_bytes,
     }), |pb| {
@@ -261,6 +258,24 @@ impl<T: Wire<P>, P> Wire<Vec<P>> for Vec<T> {
     }
 }
 
+impl<T, P> Wire<Vec<P>> for BTreeMap<String, T>
+where
+    (String, T): Wire<P>,
+{
+    fn into_pb(self) -> Vec<P> {
+        self.into_iter().map(Wire::into_pb).collect()
+    }
+    fn from_pb(pb: Vec<P>) -> Result<Self, Error> {
+        let (len, map) = (pb.len(), Self::from_iter(Vec::<(String, T)>::from_pb(pb)?));
+        ensure!(
+            map.len() == len,
+            InvalidArgument,
+            "a name occurs more than once; use each name once"
+        );
+        Ok(map)
+    }
+}
+
 macro_rules! enums {
     ($($type:ident = $pb:ident { $($variant:ident)* } $(+ $default:ident)?)*) => {$(
         impl Wire<i32> for $type {
@@ -304,6 +319,8 @@ enums! {
     Missed = Missed { One Skip All } + One
     Overlap = Overlap { Allow Hold Skip } + Allow
     StageKind = StageKind { Map Copier Filter Splitter Sharder Merger Join Reduce } + Map
+    JoinBy = JoinBy { Input }
+    CacheAction = CacheAction { Bypass Store Reuse } + Bypass
     RunState = RunState { Open Running Held Completed Cancelled }
     StageState = StageState { Waiting Running Held Completed Cancelled }
 }
@@ -373,20 +390,26 @@ messages! {
     Lease = Lease {
         id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch stage timeout_ms
     } + fencing_token |lease| { lease.id.token().0 }
-    Completion = Complete { result result_is_json outputs log handover }
-    PipelineSpec = PipelineSpec { name stages retention_ms free_intermediate_files }
-    Stage = Stage { name kind from queue command http label values drop_exit_code routes shards group job emits }
+    Completion = Complete { result result_is_json outputs log handover cache }
+    CacheKey = CacheKey { item recipe }
+    CacheNote = CacheNote { key action items files file_bytes }
+    CacheLookup = CacheLookup { entry other_recipe }
+    PipelineSpec = PipelineSpec { name stages retention_ms free_intermediate_files edition cache_retention_ms cache_max_bytes }
+    Stage = Stage {
+        name kind from queue command http label values drop_exit_code routes shards group job emits
+        publish by shell params files stored_files cache
+    }
     StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent timeout_ms }
     PipelineView = Pipeline { name version spec, created = created_ms }
     Item = Item { payload payload_is_json inputs labels }
-    NewRun = NewRun { key items open fingerprint key_window_ms traceparent }
+    NewRun = NewRun { key items open fingerprint key_window_ms traceparent params from again }
     Handover = Handover { drop routes }
-    StageInfo = StageInfo { pipeline version run name kind path emitted drop_exit_code }
+    StageInfo = StageInfo { pipeline version run name kind path emitted drop_exit_code edition forced }
     RunView = Run {
-        id pipeline version key state items open stages eta_ms revision fingerprint,
+        id pipeline version key state items open stages eta_ms revision fingerprint params,
         created = created_ms, finished = finished_ms, requested = requested_ms
     }
-    StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms }
+    StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms cached mixed }
     ItemView = RunItem { stage path item }
     Settle = Settlement { lease session, settlement = outcome }
     Renewal = HeartbeatRequest { session number leases progress progress_only }
@@ -410,6 +433,7 @@ macro_rules! required {
 }
 
 required! { BlobUsage = BlobUsage NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule PipelineSpec = PipelineSpec Item = Item }
+required! { Blob = Blob CacheKey = CacheKey }
 
 /// Declares the conversion of `Settings`, as `protobuf_name = field`. An absent setting gets its default. The settings after
 /// `with` are converted through `Wire`, which also handles their defaults.
@@ -481,6 +505,8 @@ pairs! {
     (Arc<str>, Arc<str>) = Label { key, value }
     (BatchId, u32) = Place { batch, index }
     (Name, NewJob) = Join { queue, job }
+    (String, String) = Param { name, value }
+    (String, Blob) = StoredFile { path, content }
     (String, Name) = Route { name, stage }
     (LeaseId, Progress) = LeaseProgress { lease, progress }
     (SessionId, Vec<Lease>) = LeaseResponse { session, leases }
@@ -573,6 +599,7 @@ responses! {
     CollectBlobsResponse Reply::Folders(states) => pb::CollectBlobsResponse { states: states.into_pb() },
         Reply |r| Self::Folders(read("states", r.states)?);
     BlobStore Answer::BlobStore(view) => (*view).into_pb(), Answer |r| Self::BlobStore(Box::new(Wire::from_pb(r)?));
+    CacheLookup Answer::CacheEntry(found) => (*found).into_pb(), Answer |r| Self::CacheEntry(Box::new(Wire::from_pb(r)?));
     Worker Answer::Worker(view) => (*view).into_pb(), Answer |r| Self::Worker(Box::new(Wire::from_pb(r)?));
     Queue Answer::Queue(queue) => (*queue).into_pb(), Answer |r| Self::Queue(Box::new(Wire::from_pb(r)?));
     Job Answer::Job(job) => (*job).into_pb(), Answer |r| Self::Job(Box::new(Wire::from_pb(r)?));

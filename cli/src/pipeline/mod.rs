@@ -9,6 +9,7 @@ mod keys;
 pub(crate) mod origin;
 pub(crate) mod results;
 pub(crate) mod resume;
+mod stamp;
 pub(crate) mod watch;
 pub(crate) mod watcher;
 pub(crate) mod workers;

@@ -46,6 +46,7 @@ fn generate(include: &Path, out: &Path) -> anyhow::Result<()> {
         .boxed(".quorate.queue.v1.Complete.log")
         .boxed(".quorate.queue.v1.Fail.log")
         .boxed(".quorate.queue.v1.Complete.handover")
+        .boxed(".quorate.queue.v1.Complete.cache")
         .boxed(".quorate.queue.v1.Lease.stage")
         .boxed(".quorate.queue.v1.Job.stage")
         .out_dir(out)

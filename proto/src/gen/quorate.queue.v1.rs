@@ -798,6 +798,9 @@ pub struct Complete {
     /// Only for a job of a run.
     #[prost(message, optional, boxed, tag = "5")]
     pub handover: ::core::option::Option<::prost::alloc::boxed::Box<Handover>>,
+    /// Only for a job of a run in edition 2.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub cache: ::core::option::Option<::prost::alloc::boxed::Box<CacheNote>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fail {
@@ -1454,7 +1457,7 @@ pub struct PipelineSpec {
     /// If set, it must equal the name in the request.
     #[prost(string, optional, tag = "1")]
     pub name: ::core::option::Option<::prost::alloc::string::String>,
-    /// The first stage receives the input of a run.
+    /// The first stage receives the input of a run. In edition 2, so does each other stage without sources.
     #[prost(message, repeated, tag = "2")]
     pub stages: ::prost::alloc::vec::Vec<Stage>,
     /// How long a final run and its results are stored. Absent is one day.
@@ -1464,6 +1467,15 @@ pub struct PipelineSpec {
     /// another. Needs machine level 2.
     #[prost(bool, tag = "4")]
     pub free_intermediate_files: bool,
+    /// Selects the defaults. Edition 2 caches results and keeps directories, and needs machine level 3. Absent is 1.
+    #[prost(uint32, optional, tag = "5")]
+    pub edition: ::core::option::Option<u32>,
+    /// In edition 2: how long a cached result is stored after its last use. Absent is 30 days.
+    #[prost(uint64, optional, tag = "6")]
+    pub cache_retention_ms: ::core::option::Option<u64>,
+    /// In edition 2: the size to which the cache shrinks after each run. Absent is 100 GiB.
+    #[prost(uint64, optional, tag = "7")]
+    pub cache_max_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Stage {
@@ -1505,6 +1517,90 @@ pub struct Stage {
     /// Whether the stage passes on only the items that its jobs emit.
     #[prost(bool, tag = "14")]
     pub emits: bool,
+    /// Its items are results of the run even if other stages receive them. Needs machine level 3.
+    #[prost(bool, tag = "15")]
+    pub publish: bool,
+    /// Makes a join run one job for each group of items. Needs machine level 3.
+    #[prost(enumeration = "JoinBy", tag = "16")]
+    pub by: i32,
+    /// In edition 2: a script for `sh -eu`. It is stored as a `command`.
+    #[prost(string, optional, tag = "17")]
+    pub shell: ::core::option::Option<::prost::alloc::string::String>,
+    /// In edition 2: the parameters and their defaults.
+    #[prost(message, repeated, tag = "18")]
+    pub params: ::prost::alloc::vec::Vec<Param>,
+    /// In edition 2: the relative paths of the files and directories that its command reads, and the content of each file.
+    #[prost(string, repeated, tag = "19")]
+    pub files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "20")]
+    pub stored_files: ::prost::alloc::vec::Vec<StoredFile>,
+    /// In edition 2: whether an unchanged job takes its stored result. By default, a stage with a command does.
+    #[prost(bool, optional, tag = "21")]
+    pub cache: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Param {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredFile {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// It must have a hash.
+    #[prost(message, optional, tag = "2")]
+    pub content: ::core::option::Option<Blob>,
+}
+/// The key of a cached result. Workers compute it, and the cluster only compares its texts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CacheKey {
+    /// A hash of the name of the stage, and of what the job receives.
+    #[prost(string, tag = "1")]
+    pub item: ::prost::alloc::string::String,
+    /// Hashes of what all jobs of the stage have in common, such as the command.
+    #[prost(string, tag = "2")]
+    pub recipe: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CacheNote {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<CacheKey>,
+    #[prost(enumeration = "CacheAction", tag = "2")]
+    pub action: i32,
+    /// The worker's record of the items that the job has emitted, up to 64 KiB.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub items: ::prost::bytes::Bytes,
+    /// A file of each folder that the record needs, and the size of all files that it needs.
+    #[prost(message, repeated, tag = "4")]
+    pub files: ::prost::alloc::vec::Vec<Blob>,
+    #[prost(uint64, tag = "5")]
+    pub file_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetCacheEntryRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    /// The queue of the stage.
+    #[prost(string, tag = "2")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub key: ::core::option::Option<CacheKey>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CacheLookup {
+    /// The stored completion, with its note.
+    #[prost(message, optional, tag = "1")]
+    pub entry: ::core::option::Option<Complete>,
+    /// Without an entry: the recipe with which the same item was last processed.
+    #[prost(string, optional, tag = "2")]
+    pub other_recipe: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CleanPipelineRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Route {
@@ -1613,6 +1709,15 @@ pub struct NewRun {
     /// W3C trace context for all jobs of the run.
     #[prost(string, optional, tag = "6")]
     pub traceparent: ::core::option::Option<::prost::alloc::string::String>,
+    /// Overrides parameters, in each stage that declares them. This field and the next two need machine level 3.
+    #[prost(message, repeated, tag = "7")]
+    pub params: ::prost::alloc::vec::Vec<Param>,
+    /// This stage and the later ones take no results from the cache.
+    #[prost(string, optional, tag = "8")]
+    pub from: ::core::option::Option<::prost::alloc::string::String>,
+    /// A completed run with the same key gives it to a new run, instead of being returned.
+    #[prost(bool, tag = "9")]
+    pub again: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartRunRequest {
@@ -1689,6 +1794,12 @@ pub struct StageInfo {
     /// As in `Stage`.
     #[prost(uint32, optional, tag = "8")]
     pub drop_exit_code: ::core::option::Option<u32>,
+    /// As in `PipelineSpec`.
+    #[prost(uint32, optional, tag = "9")]
+    pub edition: ::core::option::Option<u32>,
+    /// The job must run even if the cache has its result.
+    #[prost(bool, tag = "10")]
+    pub forced: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelRunRequest {
@@ -1766,6 +1877,9 @@ pub struct Run {
     /// The hash of its input. It is absent at machine level 1.
     #[prost(fixed64, optional, tag = "14")]
     pub fingerprint: ::core::option::Option<u64>,
+    /// The parameters that it overrides.
+    #[prost(message, repeated, tag = "15")]
+    pub params: ::prost::alloc::vec::Vec<Param>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StageStatus {
@@ -1800,6 +1914,12 @@ pub struct StageStatus {
     /// The estimated time until the stage is completed, at the rates so far.
     #[prost(uint64, optional, tag = "12")]
     pub eta_ms: ::core::option::Option<u64>,
+    /// Completed jobs that took their result from the cache.
+    #[prost(uint64, tag = "13")]
+    pub cached: u64,
+    /// Its completed jobs differ in their command, scripts, declared files, parameters or variables.
+    #[prost(bool, tag = "14")]
+    pub mixed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRunsRequest {
@@ -2383,6 +2503,69 @@ impl StageKind {
             "STAGE_KIND_MERGER" => Some(Self::Merger),
             "STAGE_KIND_JOIN" => Some(Self::Join),
             "STAGE_KIND_REDUCE" => Some(Self::Reduce),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JoinBy {
+    /// One job for all items.
+    Unspecified = 0,
+    /// One job for the items that come from each input of the run.
+    Input = 1,
+}
+impl JoinBy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOIN_BY_UNSPECIFIED",
+            Self::Input => "JOIN_BY_INPUT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOIN_BY_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOIN_BY_INPUT" => Some(Self::Input),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CacheAction {
+    Unspecified = 0,
+    /// The note only reports the recipe. This is the default.
+    Bypass = 1,
+    /// The completion becomes the entry of the key.
+    Store = 2,
+    /// The entry of the key replaces the completion. If there is none, the job is released.
+    Reuse = 3,
+}
+impl CacheAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CACHE_ACTION_UNSPECIFIED",
+            Self::Bypass => "CACHE_ACTION_BYPASS",
+            Self::Store => "CACHE_ACTION_STORE",
+            Self::Reuse => "CACHE_ACTION_REUSE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CACHE_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "CACHE_ACTION_BYPASS" => Some(Self::Bypass),
+            "CACHE_ACTION_STORE" => Some(Self::Store),
+            "CACHE_ACTION_REUSE" => Some(Self::Reuse),
             _ => None,
         }
     }
@@ -3711,6 +3894,50 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "DeletePipeline"));
             self.inner.unary(req, path, codec).await
         }
+        /// Removes up to 1,000 of the cached results of a pipeline, of its final runs and of their jobs. Repeat it until the count is 0.
+        pub async fn clean_pipeline(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CleanPipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/CleanPipeline",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CleanPipeline"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns what the cache of a pipeline has for a key.
+        pub async fn get_cache_entry(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetCacheEntryRequest>,
+        ) -> std::result::Result<tonic::Response<super::CacheLookup>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/GetCacheEntry",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetCacheEntry"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Starts a run, or returns the run that has the same key.
         pub async fn start_run(
             &mut self,
@@ -4327,6 +4554,16 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::DeletePipelineRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Removes up to 1,000 of the cached results of a pipeline, of its final runs and of their jobs. Repeat it until the count is 0.
+        async fn clean_pipeline(
+            &self,
+            request: tonic::Request<super::CleanPipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
+        /// Returns what the cache of a pipeline has for a key.
+        async fn get_cache_entry(
+            &self,
+            request: tonic::Request<super::GetCacheEntryRequest>,
+        ) -> std::result::Result<tonic::Response<super::CacheLookup>, tonic::Status>;
         /// Starts a run, or returns the run that has the same key.
         async fn start_run(
             &self,
@@ -6626,6 +6863,96 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeletePipelineSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/CleanPipeline" => {
+                    #[allow(non_camel_case_types)]
+                    struct CleanPipelineSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::CleanPipelineRequest>
+                    for CleanPipelineSvc<T> {
+                        type Response = super::CountResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CleanPipelineRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::clean_pipeline(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CleanPipelineSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/GetCacheEntry" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetCacheEntrySvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::GetCacheEntryRequest>
+                    for GetCacheEntrySvc<T> {
+                        type Response = super::CacheLookup;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetCacheEntryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::get_cache_entry(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetCacheEntrySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

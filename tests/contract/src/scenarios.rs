@@ -53,6 +53,7 @@ fn complete(lease: LeaseId, result: &'static str) -> Settle {
             outputs: vec![],
             log: None,
             handover: None,
+            cache: None,
         }),
     }
 }

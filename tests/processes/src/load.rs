@@ -321,6 +321,7 @@ async fn work(
                     outputs: Vec::new(),
                     log: None,
                     handover: None,
+                    cache: None,
                 }),
             })
             .collect();

@@ -40,11 +40,13 @@ elements! {
     Item: |item| item.labels.len() + item.inputs.len();
     pb::Resource: |resource| resource.labels.len();
     Settle: |settle| match &settle.settlement {
-        Settlement::Complete(done) => done.outputs.len() + done.handover.as_ref().map_or(0, |it| it.routes.len()),
+        Settlement::Complete(done) => done.outputs.len() + done.handover.as_ref().map_or(0, |it| it.routes.len())
+            + done.cache.as_ref().map_or(0, |it| 1 + it.files.len()),
         Settlement::Fail(_) | Settlement::Release => 0,
     };
     pb::Settlement: |settle| match &settle.outcome {
-        Some(Outcome::Complete(done)) => done.outputs.len() + done.handover.as_ref().map_or(0, |it| it.routes.len()),
+        Some(Outcome::Complete(done)) => done.outputs.len() + done.handover.as_ref().map_or(0, |it| it.routes.len())
+            + done.cache.as_ref().map_or(0, |it| 1 + it.files.len()),
         _ => 0,
     };
     Command: |command| match command {

@@ -67,7 +67,9 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
     let jobs = command.new_jobs().iter().flat_map(of_job);
     let inputs = command.new_items().iter().flat_map(|item| &item.inputs);
     let others = command.other_targets().into_iter().map(of_target);
-    jobs.chain(of_inputs(inputs)).chain(others).collect()
+    jobs.chain(of_inputs(inputs.chain(command.declared_files())))
+        .chain(others)
+        .collect()
 }
 
 pub(super) fn of_session(session: SessionId) -> Option<Need<'static>> {
@@ -140,6 +142,7 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
     let object = match query {
         Query::Queue { queue: name }
         | Query::Jobs { queue: name, .. }
+        | Query::CacheEntry { queue: name, .. }
         | Query::Schedule { name }
         | Query::Pipeline { pipeline: name, .. }
         | Query::Run { pipeline: name, .. }

@@ -323,6 +323,18 @@ impl Blobs {
         self.store.read(&self.resolve(uri)?).await
     }
 
+    /// Whether the store has a file with the name and the size of a reference. Its content is not read.
+    #[doc(hidden)]
+    pub async fn contains(&self, blob: &Blob) -> Result<bool, BlobError> {
+        match self.read(&blob.uri).await {
+            Ok(content) => Ok(content.size == blob.size),
+            Err(
+                BlobError::Missing { .. } | BlobError::Special(_) | BlobError::Elsewhere { .. },
+            ) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Writes a blob to the file `to`, which appears only when it is complete. Verifies the size and hash that `blob`
     /// states, and returns the actual ones.
     ///

@@ -12,7 +12,7 @@ use quorate_core::error::Error;
 pub fn depends_on_level(command: &Command) -> bool {
     let is_large = |value: &Bytes| value.len() > limits::PAYLOAD_BYTES_MAX;
     match command {
-        _ if command.level_2_feature().is_some() => true,
+        _ if command.needed_level().is_some() => true,
         Command::Configure { settings, .. } => settings.max_bytes == Settings::MAX_BYTES_UNSET,
         Command::Checkpoint { data, .. } => is_large(data),
         _ => {
@@ -27,11 +27,11 @@ pub fn depends_on_level(command: &Command) -> bool {
 /// # Errors
 /// Fails if a value is too large for this level, or if the command needs a higher one.
 pub fn at_level(command: &mut Command, level: u16) -> Result<(), Error> {
-    if let Some(feature) = command.level_2_feature() {
+    if let Some((needed, feature)) = command.needed_level() {
         ensure!(
-            level >= limits::DISK_LEVEL,
+            level >= needed,
             LevelNotActive,
-            "{feature} needs machine level 2; update all nodes, and then run `quorate cluster upgrade`"
+            "{feature} needs machine level {needed}; update all nodes, and then run `quorate cluster upgrade`"
         );
     }
     let payload = |value: &Bytes| bytes("payload", value.len(), level);

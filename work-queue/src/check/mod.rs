@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 pub(crate) mod cron;
+mod edition;
 mod field;
 mod job;
 mod level;
@@ -62,6 +63,7 @@ macro_rules! check_command {
                 | Command::RevokeLeases { .. }
                 | Command::ForgetSessions { .. }
                 | Command::Tick { .. }
+                | Command::EvictCache { .. }
                 | Command::Evict { .. } => bail!(
                     Forbidden,
                     "only the leader proposes this command; settle the lease, cancel the job or close the session"
@@ -131,6 +133,7 @@ fn blob_settings(settings: &BlobSettings) -> Result<(), Error> {
 pub fn query(query: &Query) -> Result<(), Error> {
     match query {
         Query::Worker { worker } => text("worker", worker)?,
+        Query::CacheEntry { key, .. } => edition::cache_key(key)?,
         Query::BlobStore { names } => blob_names(names)?,
         Query::Owners { ids } => at_most("ids", ids.len(), limits::PAGE_MAX as usize)?,
         _ => {}
@@ -176,6 +179,7 @@ pub(crate) fn settlement(settlement: &mut Settlement, level: u16) -> Result<(), 
                 at_most("routes", routes.len(), limits::STAGES_MAX)?;
                 routes.iter().try_for_each(|route| text("routes", route))?;
             }
+            done.cache.as_deref().map_or(Ok(()), edition::cache_note)?;
             log(done.log.as_deref())
         }
         Settlement::Fail(failure) => {

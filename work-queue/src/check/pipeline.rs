@@ -41,10 +41,13 @@ impl PipelineSpec {
         at_most("stages", self.stages.len(), limits::STAGES_MAX)?;
         let links = self.stages.iter().map(|stage| stage.from.len());
         at_most("from, in all stages", links.sum(), limits::STAGE_LINKS_MAX)?;
+        self.check_edition()?;
         self.each_stage(Self::check_sources)?;
         self.sort()?;
+        self.each_stage(Self::check_edition_of_stage)?;
         self.each_stage(|spec, index| options(name, &mut spec.stages[index]))?;
         self.each_stage(Self::check_routes)?;
+        self.each_stage(Self::check_groups)?;
         self.check_fan_out()?;
         size(codec::encode(self).len(), limits::PIPELINE_BYTES_MAX)
     }
@@ -67,9 +70,9 @@ impl PipelineSpec {
             "another stage has the same name; rename one of them"
         );
         ensure!(
-            index == 0 || !from.is_empty(),
+            index == 0 || !from.is_empty() || self.is_edition_2(),
             InvalidArgument,
-            "no item can reach it, because only the first stage receives the input; name its sources in from"
+            "no item can reach it, because only the first stage receives the input; name its sources in from, or write edition = 2 at the top of the file"
         );
         for (position, source) in from.iter().enumerate() {
             ensure!(
@@ -86,7 +89,7 @@ impl PipelineSpec {
         Ok(())
     }
 
-    /// Moves each stage behind its sources. Without a cycle, all stages can be reached, because only the first has no source.
+    /// Moves each stage behind its sources. Without a cycle, all stages can be reached, because those without a source receive the input.
     fn sort(&mut self) -> Result<(), Error> {
         for sorted in 0..self.stages.len() {
             let waits_for = |stage| self.sources(stage).find(|source| *source >= sorted);
@@ -147,6 +150,20 @@ impl PipelineSpec {
         Ok(())
     }
 
+    /// Fails if a join by input can receive an item that combines several inputs.
+    fn check_groups(&mut self, index: usize) -> Result<(), Error> {
+        let earlier = self.stages[index].by.map(|_| self.ancestors(index));
+        let mut earlier = earlier.into_iter().flatten().map(|it| &self.stages[it]);
+        if let Some(other) = earlier.find(|it| it.kind.combines() && it.by.is_none()) {
+            bail!(
+                InvalidArgument,
+                "by: the items of stage {} combine all inputs; leave the field out, or join by input before that stage",
+                other.name
+            );
+        }
+        Ok(())
+    }
+
     /// Limits the work for one item, which doubles with each pair of a copier and a merger that have no jobs.
     fn check_fan_out(&self) -> Result<(), Error> {
         let mut visits = vec![0; self.stages.len()];
@@ -167,6 +184,13 @@ impl PipelineSpec {
                 limits::FAN_OUT_MAX
             );
         }
+        let roots = self.roots().filter(|it| !self.stages[*it].has_jobs());
+        ensure!(
+            roots.map(|it| visits[it]).sum::<usize>() <= limits::FAN_OUT_MAX,
+            InvalidArgument,
+            "each input would enter more than {} stages at once; make fewer copies, or put a map in between",
+            limits::FAN_OUT_MAX
+        );
         Ok(())
     }
 }
@@ -189,6 +213,10 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
         ("http", stage.http.is_some(), has_jobs, with_jobs),
         ("http", stage.http.is_some(), stage.command.is_empty(), "a stage without a command"),
         ("emits", stage.emits, has_jobs && kind.emits(), "a stage with jobs that is no filter, splitter or reduce stage"),
+        ("by", stage.by.is_some(), kind == StageKind::Join, "a join"),
+        ("params", !stage.params.is_empty(), has_jobs && stage.http.is_none(), "a stage that runs a command"),
+        ("files", !stage.files.is_empty(), has_jobs && stage.http.is_none(), "a stage that runs a command"),
+        ("cache", stage.cache.is_some(), has_jobs, "a stage with jobs"),
         ("job", stage.job != StageJob::default(), has_jobs, "a stage with jobs"),
     ];
     for (field, is_set, fits, stages) in fields {
@@ -276,6 +304,7 @@ pub(super) fn new_run(run: &mut NewRun) -> Result<(), Error> {
             "key_window_ms: the run has no key; add one, or leave the field out"
         );
     }
+    super::edition::params(&run.params)?;
     items(&mut run.items)
 }
 

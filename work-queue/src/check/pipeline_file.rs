@@ -1,7 +1,7 @@
 //! Reads the definition of a pipeline from TOML or YAML. Users write these by hand, so a single name can replace a list of one.
 
 use super::pipeline::size;
-use crate::machine::{PipelineSpec, Stage, StageJob, StageKind, limits};
+use crate::machine::{Blob, JoinBy, PipelineSpec, Stage, StageJob, StageKind, limits};
 use quorate_core::error::Error;
 use quorate_core::text::with_line_feeds;
 use quorate_core::types::{Name, integer};
@@ -48,6 +48,12 @@ struct File {
     retention_ms: Option<u64>,
     #[serde(default)]
     free_intermediate_files: bool,
+    #[serde(default, deserialize_with = "integer")]
+    edition: Option<u32>,
+    #[serde(default, deserialize_with = "integer")]
+    cache_retention_ms: Option<u64>,
+    #[serde(default, deserialize_with = "integer")]
+    cache_max_bytes: Option<u64>,
 }
 
 impl File {
@@ -57,6 +63,9 @@ impl File {
             stages: self.stages.into_iter().map(|stage| stage.0).collect(),
             retention_ms: self.retention_ms,
             free_intermediate_files: self.free_intermediate_files,
+            edition: self.edition,
+            cache_retention_ms: self.cache_retention_ms,
+            cache_max_bytes: self.cache_max_bytes,
         }
     }
 }
@@ -93,6 +102,59 @@ struct StageFields {
     job: StageJob,
     #[serde(default)]
     emits: bool,
+    #[serde(default)]
+    publish: bool,
+    by: Option<JoinBy>,
+    shell: Option<String>,
+    #[serde(default, deserialize_with = "params")]
+    params: BTreeMap<String, String>,
+    #[serde(default, deserialize_with = "one_or_more")]
+    files: Vec<String>,
+    #[serde(default)]
+    stored_files: BTreeMap<String, Blob>,
+    cache: Option<bool>,
+}
+
+fn params<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let params = BTreeMap::<String, Scalar>::deserialize(from)?;
+    Ok(params.into_iter().map(|(name, it)| (name, it.0)).collect())
+}
+
+/// The value of a parameter as text.
+struct Scalar(String);
+
+impl<'de> Deserialize<'de> for Scalar {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        // YAML then returns the text as it is written, so that `1.10` and `no` keep their meaning.
+        from.deserialize_string(ScalarText).map(Self)
+    }
+}
+
+struct ScalarText;
+
+impl Visitor<'_> for ScalarText {
+    type Value = String;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string, a number, true or false")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<String, E> {
+        Ok(text.to_owned())
+    }
+
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<String, E> {
+        Ok(value.to_string())
+    }
+
+    fn visit_i64<E: de::Error>(self, value: i64) -> Result<String, E> {
+        Ok(value.to_string())
+    }
+
+    fn visit_f64<E: de::Error>(self, value: f64) -> Result<String, E> {
+        let fraction = if value.fract() == 0.0 { ".0" } else { "" };
+        Ok(format!("{value}{fraction}"))
+    }
 }
 
 fn one_or_more<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
@@ -158,6 +220,21 @@ mod tests {
                 assert_eq!(spec.unwrap().stages[0].command, ["ls\nid\n", "\r\n"]);
             }
         }
+    }
+
+    #[test]
+    fn a_parameter_of_any_simple_type_becomes_text() {
+        let values = |spec: Result<PipelineSpec, Error>| {
+            Vec::from_iter(spec.unwrap().stages.remove(0).params.into_values())
+        };
+        let toml =
+            "[[stages]]\nname = 'a'\nparams = { a = -23, b = 2.0, c = 0.00001, d = true, e = '' }";
+        assert_eq!(
+            values(PipelineSpec::from_toml(toml)),
+            ["-23", "2.0", "0.00001", "true", ""]
+        );
+        let yaml = "stages: [{name: a, params: {a: 007, b: 1.10, c: no}}]";
+        assert_eq!(values(PipelineSpec::from_yaml(yaml)), ["007", "1.10", "no"]);
     }
 
     #[test]

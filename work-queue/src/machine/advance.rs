@@ -69,6 +69,7 @@ impl QueueStateMachine {
         self.advance_migration();
         self.advance_schedules(ctx);
         self.advance_alarms(ctx);
+        self.advance_cache(ctx.time);
         let mut left = self.capacity.steps;
         while left > 0
             && let Some((due, queue)) = self.timers.first().copied()
@@ -124,9 +125,16 @@ impl QueueStateMachine {
         let batch = self.batch_due.first().map(|(due, _)| *due);
         let schedule = self.schedule_timers.first().map(|(due, _)| *due);
         let alarm = self.alarms.first().map(|(due, _)| *due);
-        [timer, batch, schedule, alarm, self.windows.next_end()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            timer,
+            batch,
+            schedule,
+            alarm,
+            self.windows.next_end(),
+            self.cache.next_step(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }

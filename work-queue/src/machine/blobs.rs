@@ -3,7 +3,7 @@
 //! A *collector* (`crate::queue::cleanup`) lists the store, sends the names in `CollectBlobs`, and deletes what the reply permits.
 //! It keeps no state, so any number of collectors may run, crash, or outlive the leadership of their node.
 //!
-//! Files are kept and deleted by [`Folder`]. A folder is *used* while a stored job, join job, schedule or item refers to a file in
+//! Files are kept and deleted by [`Folder`]. A folder is *used* while a stored row, such as a job or an item, refers to a file in
 //! it, while the lease of its attempt is live, or while it may contain a part of a checkpoint. The references are counted where
 //! the rows are stored and removed, so one that moves between rows is never missed. Only unused folders have rows of their own.
 //!
@@ -233,14 +233,17 @@ impl Folders {
 }
 
 impl Settlement {
-    /// Returns the references to outputs and to the log.
+    /// Returns the references to outputs, to the log, and to the files for the cache.
     pub(crate) fn blobs(&self) -> impl Iterator<Item = &Blob> {
-        let (outputs, log): (&[Blob], _) = match self {
-            Self::Complete(done) => (&done.outputs, done.log.as_deref()),
-            Self::Fail(failure) => (&[], failure.log.as_deref()),
-            Self::Release => (&[], None),
+        let (outputs, log, note): (&[Blob], _, _) = match self {
+            Self::Complete(done) => (&done.outputs, done.log.as_deref(), done.cache.as_deref()),
+            Self::Fail(failure) => (&[], failure.log.as_deref(), None),
+            Self::Release => (&[], None, None),
         };
-        outputs.iter().chain(log)
+        outputs
+            .iter()
+            .chain(log)
+            .chain(note.map_or(&[][..], |it| &it.files))
     }
 }
 
@@ -249,7 +252,7 @@ impl Command {
     pub(super) fn new_blobs(&self) -> impl Iterator<Item = &Blob> {
         let jobs = self.new_jobs().iter().flat_map(|job| &job.inputs);
         let items = self.new_items().iter().flat_map(|item| &item.inputs);
-        jobs.chain(items)
+        jobs.chain(items).chain(self.declared_files())
     }
 }
 

@@ -130,6 +130,11 @@ pub(super) fn mark_lost(answer: &mut Answer, is_lost: &[bool]) -> Result<(), Err
             let mut children = children.iter().filter(|it| it.result.is_some());
             children.find(|_| is_next_lost()).map(|it| it.job)
         }
+        // The job runs again, and replaces the entry.
+        Answer::CacheEntry(found) => {
+            found.entry = None;
+            None
+        }
         _ => return Err(lost("the payload of an item")),
     };
     without_result.map_or(Ok(()), |job| {

@@ -146,10 +146,10 @@ impl<'a> Plan<'a> {
     ) -> Self {
         let mut plan = Self::new(spec, traceparent);
         for (item, index) in items.into_iter().zip(first..=u32::MAX) {
-            plan.enter(
-                0,
-                ItemInTransit::new(vec![index], ItemRow::new(item, values)),
-            );
+            let transit = ItemInTransit::new(vec![index], ItemRow::new(item, values));
+            for root in spec.roots() {
+                plan.enter(root, transit.clone());
+            }
         }
         plan
     }
@@ -211,7 +211,7 @@ impl<'a> Plan<'a> {
                 self.enter(next, copy);
             }
         }
-        if is_last {
+        if is_last || stage.publish {
             let result = Effect::Stored(Purpose::Result, transit.path, transit.item);
             self.effects.push((index, result));
         }

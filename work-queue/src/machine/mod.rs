@@ -19,9 +19,11 @@ mod advance;
 mod backoff;
 mod batch;
 mod blobs;
+mod cache;
 pub(crate) mod calendar;
 mod cancel;
 mod check;
+mod clean;
 mod control;
 mod damage;
 mod death;
@@ -34,6 +36,7 @@ mod history;
 mod index;
 mod intermediate;
 mod item;
+mod join;
 mod keys;
 mod lanes;
 mod leader_state;
@@ -103,11 +106,11 @@ impl StateMachine for QueueStateMachine {
     type LeaderState = QueueLeaderState;
 
     const NAME: &'static str = "work-queue";
-    const LEVEL: u16 = 2;
+    const LEVEL: u16 = 3;
     const VALUES_LEVEL: Option<u16> = Some(limits::DISK_LEVEL);
 
     fn command_level(command: &Command) -> u16 {
-        let level = command.level_2_feature().map_or(1, |_| limits::DISK_LEVEL);
+        let level = command.needed_level().map_or(1, |(level, _)| level);
         #[cfg(feature = "next-level")]
         let level = level.max(next_level::command_level(command));
         level
@@ -163,6 +166,7 @@ impl StateMachine for QueueStateMachine {
 
     fn release_memory(&self, time: LogTime) -> Option<Command> {
         self.next_eviction(time)
+            .or_else(|| self.cache.next_eviction())
     }
 
     fn new() -> Self {
@@ -341,6 +345,7 @@ macro_rules! execute {
                     Command::RevokeLeases { leases, cause } => Ok(self.revoke_leases(ctx, &leases, cause)),
                     Command::ForgetSessions { sessions } => Ok(self.forget_sessions(ctx, &sessions)),
                     Command::Evict { queue, max } => Ok(self.evict_jobs(ctx, &queue, max)),
+                    Command::EvictCache { max } => Ok(self.evict_cache(max)),
                     Command::Tick { name, version, due, next } => Ok(self.tick(ctx, name, version, due, next)),
                     #[cfg(feature = "next-level")]
                     Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),

@@ -49,6 +49,7 @@ impl CompletionRow {
             outputs,
             log,
             handover,
+            cache: _,
         } = done;
         Arc::new(Self {
             result: values.store(result),
@@ -68,6 +69,7 @@ impl CompletionRow {
             outputs,
             log,
             handover,
+            cache: _,
         } = done;
         (&self.result_is_json, &self.handover) == (result_is_json, handover)
             && (self.is_freed || (&self.outputs, &self.log) == (outputs, log))

@@ -7,7 +7,8 @@
 //! places happens within one command, so a crash can neither lose nor repeat it.
 
 use super::item::ItemRow;
-use super::rows::{PAIR_MEMORY, QueueId};
+use super::join::InputJob;
+use super::rows::{Job, PAIR_MEMORY, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{Counts, JobId, PipelineSpec, Reply, RunId, limits};
 use quorate_core::error::Error;
@@ -38,6 +39,8 @@ pub(super) struct Pipelines {
     pub(super) keys: BTreeMap<(Name, Arc<str>), RunId>,
     /// The jobs that runs still need: those that wait or run, and the dead ones that were not skipped.
     pub(super) jobs: BTreeSet<RunJob>,
+    /// Those among them whose run has a join by input.
+    pub(super) by_input: BTreeSet<InputJob>,
     /// The completed jobs of each run that refer to files. They can outlive their run.
     pub(super) jobs_with_files: BTreeSet<(RunId, JobId)>,
 }
@@ -79,6 +82,8 @@ pub(super) struct RunRow {
     pub(super) revision: u64,
     /// When a client last resumed it, or asked for it by its key.
     pub(super) requested: Option<LogTime>,
+    /// The parameters that it overrides.
+    pub(super) params: BTreeMap<String, String>,
 }
 
 /// A stage in a run.
@@ -101,6 +106,13 @@ pub(super) struct StageRow {
     pub(super) changed: u64,
     /// The counter of IDs when it was last repeated. Jobs up to this number no longer count.
     pub(super) repeated: u64,
+    /// Whether its jobs take no results from the cache.
+    pub(super) is_forced: bool,
+    /// The number of jobs that took theirs from it.
+    pub(super) cached: u64,
+    /// A hash of the recipe of its first completed job, and whether another job had another one.
+    pub(super) recipe: Option<u64>,
+    pub(super) is_mixed: bool,
 }
 
 /// The place of a job in its run.
@@ -138,7 +150,7 @@ pub(super) enum Purpose {
     Round(u32),
     /// A reduce job combines it.
     Group(JobId),
-    /// It has left a stage that no other stage follows.
+    /// It has left a stage that no other stage follows, or that publishes its items.
     Result,
 }
 
@@ -147,6 +159,7 @@ impl Version {
     pub(super) fn memory(&self) -> u64 {
         let stages = self.spec.stages.iter().map(|stage| {
             let texts = stage.from.len() + stage.command.len() + stage.values.len();
+            let texts = texts + stage.params.len() + stage.files.len() + stage.stored_files.len();
             STAGE_MEMORY
                 + PAIR_MEMORY * (texts + stage.routes.len() + stage.job.requires.elements())
         });
@@ -158,7 +171,11 @@ impl RunRow {
     pub(super) fn memory(&self) -> u64 {
         let texts = self.key.iter().chain(&self.traceparent);
         let texts = texts.map(|text| text.len()).sum::<usize>();
-        (RUN_MEMORY + STAGE_ROW_MEMORY * self.stages.len() + texts) as u64
+        let params = self
+            .params
+            .iter()
+            .map(|(name, value)| PAIR_MEMORY + name.len() + value.len());
+        (RUN_MEMORY + STAGE_ROW_MEMORY * self.stages.len() + texts + params.sum::<usize>()) as u64
     }
 }
 
@@ -260,9 +277,13 @@ impl Pipelines {
     }
 
     /// Adds a job to the list of its run. Returns false if the run or the stage does not exist.
-    pub(super) fn link_job(&mut self, key: RunJob) -> bool {
+    pub(super) fn link_job(&mut self, key: RunJob, job: &Job) -> bool {
         let run = self.runs.get(&key.run);
-        run.is_some_and(|run| key.stage < run.stages.len()) && self.jobs.insert(key)
+        if run.is_none_or(|run| key.stage >= run.stages.len()) {
+            return false;
+        }
+        self.by_input.extend(self.input_job(key, job));
+        self.jobs.insert(key)
     }
 
     /// Returns the jobs that a run still needs, beginning at this key.
@@ -281,6 +302,7 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         // The log may contain requests that were not checked, and the other code relies on a valid definition.
         spec.check(name)?;
+        spec.check_stored_files()?;
         let current = self.pipelines.current(name).ok();
         if current.is_some_and(|(_, row)| *row.spec == spec) {
             return Ok(Reply::Done);
@@ -302,6 +324,7 @@ impl QueueStateMachine {
             unfinished: 0,
         };
         self.link_version((last.0, last.1 + 1), version);
+        self.cache.orphans.remove(name);
         Ok(Reply::Done)
     }
 
@@ -315,12 +338,16 @@ impl QueueStateMachine {
             "pipeline {name} has runs that are not final ({unfinished}); wait for them or cancel them first"
         );
         self.change_version(&current, |row| row.is_current = false);
+        if self.cache.first_of(name).is_some() {
+            self.cache.orphans.insert(name.clone());
+        }
         Ok(Reply::Done)
     }
 
     /// Inserts a version. Returns false if there is one with its key.
     pub(super) fn link_version(&mut self, key: (Name, u64), version: Version) -> bool {
         self.memory += version.memory();
+        self.folders.count(version.spec.stored_files(), true);
         self.pipelines.versions.insert(key, version).is_none()
     }
 
@@ -330,6 +357,7 @@ impl QueueStateMachine {
             edit(row);
             if !row.is_current && row.runs == 0 {
                 self.memory -= row.memory();
+                self.folders.count(row.spec.stored_files(), false);
                 self.pipelines.versions.remove(key);
             }
         }

@@ -115,6 +115,8 @@ quorate_core::planted_bugs! {
         RunJoinedTwice,
         /// P25: an item that the first round of a reduce stage leaves over moves to the front.
         ReduceOutOfOrder,
+        /// P25: a join by input starts although a job of its input is dead.
+        InputJoinedEarly,
         /// P27: an attempt has no time limit.
         TimeoutIgnored,
         /// P4: a job is ready again at its time limit, although the holder may still trust its lease.

@@ -149,6 +149,11 @@ impl QueueStateMachine {
                 limit,
             } => self.run_results((&pipeline, run), from, limit)?,
             Query::JobItems { job, from, limit } => self.job_items(job, from, limit)?,
+            Query::CacheEntry {
+                pipeline,
+                queue,
+                key,
+            } => self.cache_entry(pipeline, queue, key),
             Query::Owners { ids } => Answer::Owners(ids.iter().map(|id| self.owner(*id)).collect()),
         })
     }
@@ -156,7 +161,7 @@ impl QueueStateMachine {
     fn owner(&self, id: ObjectId) -> Option<Arc<str>> {
         let queue_of = |job| Some(&self.queue(self.existing_job(job).ok()?.queue).name);
         let queue = match id {
-            ObjectId::Job(job) => queue_of(job)?,
+            ObjectId::Job(job) => queue_of(job).or_else(|| self.cache.writers.get(&job))?,
             ObjectId::Batch(batch) => &self.batches.get(&batch)?.queue_name,
             ObjectId::Join(batch) => {
                 let batch = self.batches.get(&batch)?;

@@ -22,11 +22,16 @@ struct Repetition {
     /// The jobs that the run no longer needs.
     obsolete: Vec<RunJob>,
     items: Vec<ItemKey>,
+    /// The number of jobs that the starts which join by input can get.
+    joins: usize,
 }
 
 impl Repetition {
     fn rows(&self) -> usize {
-        self.starts.values().map(Vec::len).sum::<usize>() + self.obsolete.len() + self.items.len()
+        self.starts.values().map(Vec::len).sum::<usize>()
+            + self.obsolete.len()
+            + self.items.len()
+            + self.joins
     }
 }
 
@@ -76,6 +81,9 @@ impl QueueStateMachine {
         run.requested = Some(ctx.time);
         for stage in changed {
             run.stages[stage].changed = counter;
+        }
+        for (row, is_named) in run.stages.iter_mut().zip(new.stages_from(from)) {
+            row.is_forced |= is_named && new.is_edition_2();
         }
         self.repeat(ctx, id, &repetition);
         // A run whose repeated stages have no items may have ended.
@@ -138,13 +146,14 @@ impl QueueStateMachine {
             let (inside, outside): (Vec<_>, Vec<_>) =
                 spec.sources(stage).partition(|it| is_repeated[*it]);
             is_repeated[stage] |= !inside.is_empty();
-            let has_kept_items = (stage == 0 || !outside.is_empty()) && rows[stage].items_in > 0;
+            let is_root = spec.stages[stage].from.is_empty();
+            let has_kept_items = (is_root || !outside.is_empty()) && rows[stage].items_in > 0;
             if is_repeated[stage] && has_kept_items {
                 match self.received(id, stage).filter(|_| inside.is_empty()) {
                     Some(jobs) => drop(plan.starts.insert(stage, jobs)),
                     None => {
                         ensure!(
-                            stage > 0,
+                            !is_root,
                             InvalidArgument,
                             "from: the items that stage {from} and the later ones have received are no longer stored; cancel run {id}, and start a new one"
                         );
@@ -167,6 +176,10 @@ impl QueueStateMachine {
         };
         let items = items.filter(|key| plan.is_repeated[key.stage] && !is_input(key));
         plan.items = items.take(limits::REPEATED_MAX + 1).cloned().collect();
+        let joins = spec
+            .joins_by_input()
+            .filter(|it| plan.starts.contains_key(it));
+        plan.joins = joins.count() * self.pipelines.run(id).fed as usize;
         ensure!(
             plan.rows() <= limits::REPEATED_MAX,
             TooLarge,
@@ -234,6 +247,9 @@ impl QueueStateMachine {
         for key in &plan.obsolete {
             // Without its link, a job can be cancelled without its run, and hands nothing over.
             self.pipelines.jobs.remove(key);
+            if let Some(of_input) = self.pipelines.input_job(*key, self.job(key.job)) {
+                self.pipelines.by_input.remove(&of_input);
+            }
             self.change(ctx, key.job, |job| job.links_mut().stage = None);
             self.cancel(ctx, key.job);
         }
@@ -245,12 +261,15 @@ impl QueueStateMachine {
                 queue: row.queue,
                 items_in: if is_start { row.items_in } else { 0 },
                 repeated,
+                is_forced: row.is_forced,
                 ..StageRow::default()
             };
         }
         for (stage, path, job) in jobs {
             self.add_stage_job(ctx, (id, stage), path, job);
         }
+        let inputs = 0..self.pipelines.run(id).fed;
+        self.join_inputs(ctx, id, inputs, |join, _| plan.starts.contains_key(&join));
         if plan.is_repeated.contains(&true) {
             self.advance_run(ctx, id);
         }

@@ -1,9 +1,10 @@
 //! Starts, feeds, retries and ends the runs of pipelines.
 //!
 //! The *sweep* of a run does the work that can be too large for one log entry: it retries or cancels jobs, creates the jobs of a
-//! reduce stage, removes items, and frees intermediate files.
+//! reduce stage, removes items, frees intermediate files, and trims the cache.
 
 use super::advance::Alarm;
+use super::cache::kept_inputs;
 use super::dedupe::WindowKey;
 use super::handover::Plan;
 use super::index::adjust;
@@ -71,12 +72,20 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         let fingerprint = new.fingerprint;
         let fingerprint = fingerprint.unwrap_or_else(|| Item::fingerprint(&new.items));
-        if let Some(key) = &new.key {
-            if let Some(&id) = self.pipelines.keys.get(&(name.clone(), key.clone())) {
+        let holder = (new.key.clone())
+            .and_then(|key| self.pipelines.keys.get(&(name.clone(), key)).copied());
+        let replaced = holder.filter(|id| new.again && self.pipelines.run(*id).finished.is_some());
+        if let (Some(key), None) = (&new.key, replaced) {
+            if let Some(id) = holder {
                 ensure!(
                     self.pipelines.run(id).fingerprint == fingerprint,
                     IdempotencyMismatch,
                     "key: run {id} has the same key and another input; use another key, or cancel that run"
+                );
+                ensure!(
+                    self.pipelines.run(id).params == new.params,
+                    IdempotencyMismatch,
+                    "key: run {id} has the same key and other parameters; use another key, or cancel that run"
                 );
                 // A key with a window is that of a watcher, which asks for all of its runs again at each start.
                 if ctx.level >= limits::DISK_LEVEL && new.key_window_ms.is_none() {
@@ -90,6 +99,7 @@ impl QueueStateMachine {
         }
         let (pipeline, version) = self.pipelines.current(name)?;
         let (pipeline, spec) = (pipeline.clone(), Arc::clone(&version.spec));
+        spec.check_run(&new.params, new.from.as_ref())?;
         let runs = self.pipelines.runs.len();
         ensure!(
             runs < limits::RUNS_MAX,
@@ -103,6 +113,7 @@ impl QueueStateMachine {
         }
         self.check_new_queues(spec.stages.iter().filter_map(|stage| stage.queue.as_ref()))?;
         let (_, fed) = count_duplicates(0, 0, new.items.len())?;
+        let kept = kept_inputs(&spec, &new.items);
         let plan = Plan::input(
             &spec,
             new.traceparent.clone(),
@@ -112,12 +123,16 @@ impl QueueStateMachine {
         );
         self.check_plan(&plan, None)?;
         let mut stages = Vec::with_capacity(spec.stages.len());
-        for stage in &spec.stages {
+        for (stage, is_forced) in spec.stages.iter().zip(spec.stages_from(new.from.as_ref())) {
             let queue = stage.queue.as_ref().map(|queue| self.queue_or_new(queue));
             stages.push(StageRow {
                 queue: queue.transpose()?,
+                is_forced,
                 ..StageRow::default()
             });
+        }
+        if let Some(old) = replaced {
+            self.free_key_of_run(old);
         }
         let id = RunId(ctx.next_id(Slot::of(name)));
         if let (Some(key), Some(ms)) = (&new.key, new.key_window_ms) {
@@ -145,11 +160,26 @@ impl QueueStateMachine {
             next_job: None,
             revision: 0,
             requested: None,
+            params: new.params,
         };
         assert!(self.link_run(id, run), "a new run has a new ID: {id}");
         self.execute_plan(ctx, id, plan);
+        self.keep_inputs(ctx.time, id, kept);
+        self.join_inputs(ctx, id, 0..fed, |_, _| true);
         self.advance_run(ctx, id);
         Ok(Reply::Run(id, false))
+    }
+
+    /// Takes the key from a completed run.
+    fn free_key_of_run(&mut self, id: RunId) {
+        self.memory -= self.pipelines.run(id).memory();
+        let run = self.run_mut(id);
+        let (name, key, memory) = (run.pipeline.0.clone(), run.key.take(), run.memory());
+        self.memory += memory;
+        if let Some(key) = key {
+            self.windows.remove(&window(&name, &key));
+            self.pipelines.keys.remove(&(name, key));
+        }
     }
 
     /// Fails if the queue of a stage has workers, and each of them lists commands for that queue, but not the one of the stage. A
@@ -280,6 +310,7 @@ impl QueueStateMachine {
         let spec = Arc::clone(self.pipelines.spec(id));
         let (traceparent, next) = (run.traceparent.clone(), run.fed);
         self.check_steps_left()?;
+        let kept = kept_inputs(&spec, &items);
         let plan = Plan::input(
             &spec,
             traceparent,
@@ -291,6 +322,8 @@ impl QueueStateMachine {
         let run = self.run_mut(id);
         (run.fed, run.is_open) = (fed, !close);
         self.execute_plan(ctx, id, plan);
+        self.keep_inputs(ctx.time, id, kept);
+        self.join_inputs(ctx, id, next..fed, |_, _| true);
         self.advance_run(ctx, id);
         Ok(Reply::Count(fed.into()))
     }
@@ -425,7 +458,7 @@ impl QueueStateMachine {
         if let Some(key) = first.as_ref().filter(|key| key.purpose != Purpose::Result) {
             let item = self.remove_item(key);
             self.free_files(ctx, id, &item.inputs);
-        } else if !self.free_next_job(ctx, id) {
+        } else if !self.free_next_job(ctx, id) && !self.trim_cache(id) {
             let Some(result) = first.filter(|_| self.pipelines.run(id).is_expired) else {
                 return 0;
             };

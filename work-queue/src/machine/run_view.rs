@@ -30,6 +30,7 @@ fn pipeline_view(((name, version), row): (&(Name, u64), &Version)) -> PipelineVi
 fn share_done(stage: &Stage, row: &StageRow) -> f64 {
     let jobs = match (stage.kind, stage.group) {
         _ if row.queue.is_none() || row.finished.is_some() => return 1.0,
+        // A join by input has more, but they exist as soon as their items are there.
         (StageKind::Join, _) => 1,
         // Each job replaces a group with one item.
         (_, Some(group)) => row
@@ -132,6 +133,8 @@ impl QueueStateMachine {
                     0.0
                 },
                 eta_ms: has_eta.then(|| round_up(elapsed_ms * (1.0 - share) / share)),
+                cached: row.cached,
+                mixed: row.is_mixed,
             });
         }
         let state = match run.finished {
@@ -157,6 +160,7 @@ impl QueueStateMachine {
             revision: run.revision,
             requested: run.requested,
             fingerprint: self.values.is_active().then_some(run.fingerprint),
+            params: run.params.clone(),
         }
     }
 
@@ -195,9 +199,12 @@ impl QueueStateMachine {
                 "job {id} or its run has ended, and its items are no longer stored; stop its work"
             );
         };
-        let path = from.unwrap_or_default().1;
+        let by = self.pipelines.spec(key.run).stages[key.stage].by;
+        let group = by.and(job.stage()).map_or(&[][..], |link| &link.path);
+        let path = from.unwrap_or_default().1.max(group.to_vec());
         let from = ItemKey::first(key.run, purpose, key.stage);
         let items = self.pipelines.items_from(ItemKey { path, ..from });
+        let items = items.take_while(|(key, _)| key.path.starts_with(group));
         Ok(self.items_page(key.run, items, limit))
     }
 
@@ -222,8 +229,12 @@ impl QueueStateMachine {
     /// Returns the place of a job in its run, unless the run was removed.
     pub(super) fn stage_info(&self, job: &Job) -> Option<Box<StageInfo>> {
         let link = job.stage()?;
-        let (pipeline, version) = self.pipelines.runs.get(&link.run)?.pipeline.clone();
-        let stage = self.pipelines.spec(link.run).stages.get(link.stage)?;
+        let (run, spec) = (
+            self.pipelines.runs.get(&link.run)?,
+            self.pipelines.spec(link.run),
+        );
+        let (pipeline, version) = run.pipeline.clone();
+        let stage = spec.stages.get(link.stage)?;
         Some(Box::new(StageInfo {
             pipeline,
             version,
@@ -233,6 +244,8 @@ impl QueueStateMachine {
             path: link.path.clone(),
             emitted: link.emitted,
             drop_exit_code: stage.drop_exit_code,
+            edition: spec.edition,
+            forced: run.stages[link.stage].is_forced,
         }))
     }
 }

@@ -19,8 +19,8 @@ use super::retry_policy::RetryPolicy;
 use super::rows::{AttemptRow, Grant, Job};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    AttemptOutcome, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled,
-    Settlement, Sharing, State,
+    AttemptOutcome, CacheAction, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle,
+    Settled, Settlement, Sharing, State,
 };
 use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
@@ -34,6 +34,11 @@ const PRELOADED_MIN: usize = 8;
 pub(super) enum LeaseEnd {
     /// Its holder settled it.
     Settled(Settlement),
+    /// Its holder completed it, and the job shares its completion with an entry of the cache.
+    Cached {
+        done: Arc<CompletionRow>,
+        is_reused: bool,
+    },
     /// The queue ended it: heartbeats stopped (`Lost`), it never reached the worker (`Unclaimed`), progress stopped (`Stalled`),
     /// it reached its time limit (`Failed`), or its job was cancelled.
     Expired(AttemptOutcome),
@@ -66,6 +71,7 @@ impl LeaseEnd {
                 Some(FailureRow::new(failure, values)),
             ),
             Self::Settled(Settlement::Release) => (AttemptOutcome::Released, None, None),
+            Self::Cached { done, .. } => (AttemptOutcome::Completed, Some(done), None),
             Self::Expired(outcome) => (outcome, None, None),
         }
     }
@@ -135,6 +141,7 @@ impl QueueStateMachine {
                     self.end_lease(ctx, lease, LeaseEnd::Expired(AttemptOutcome::Failed));
                     return Err(check::timed_out(lease));
                 }
+                self.resolve_reuse(id, &mut settlement);
                 if let Settlement::Complete(done) = &settlement
                     && let Some(error) = self.invalid_handover(self.job(id), done)
                 {
@@ -142,7 +149,8 @@ impl QueueStateMachine {
                     self.end_lease(ctx, lease, LeaseEnd::Settled(failure));
                     bail!(InvalidArgument, "the attempt has failed: {error}");
                 }
-                self.end_lease(ctx, lease, LeaseEnd::Settled(settlement));
+                let end = self.settle_with_cache(ctx, id, settlement);
+                self.end_lease(ctx, lease, end);
                 Ok(())
             }
             LeaseStatus::Ended(id, outcome) => {
@@ -191,6 +199,14 @@ impl QueueStateMachine {
         } else {
             end
         };
+        // The duration of such an attempt would make each job that runs look slow.
+        let is_reused = matches!(
+            end,
+            LeaseEnd::Cached {
+                is_reused: true,
+                ..
+            }
+        );
         let (outcome, done, failure) = end.into_parts(&mut self.values);
         let job = self.job(id);
         let (queue, keys, is_cancelled) = (job.queue, job.keys().cloned(), self.is_cancelled(job));
@@ -210,7 +226,7 @@ impl QueueStateMachine {
         let worker = attempt.worker.clone();
         let duration_ms = now.saturating_ms_since(attempt.started);
         self.update_worker_record(now, (queue, id), (&worker, outcome), self.faults(job));
-        if sharing.idempotent && done.is_some() {
+        if sharing.idempotent && done.is_some() && !is_reused {
             self.record_duration(queue, duration_ms);
         }
         self.tally.of(queue).attempt_ended(outcome, duration_ms);
@@ -260,6 +276,14 @@ fn is_recorded(
 ) -> bool {
     match (settlement, outcome) {
         (Settlement::Fail(_) | Settlement::Release, _) if attempt.timed_out => true,
+        (Settlement::Complete(done), AttemptOutcome::Completed | AttemptOutcome::Released)
+            if done
+                .cache
+                .as_ref()
+                .is_some_and(|it| it.action == CacheAction::Reuse) =>
+        {
+            true
+        }
         (Settlement::Complete(done), AttemptOutcome::Completed) => {
             job.completion().is_some_and(|it| it.matches(done))
         }

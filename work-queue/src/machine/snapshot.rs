@@ -7,6 +7,7 @@
 //! record, and keep the old one readable.
 
 use super::blobs::{Folder, FolderRow};
+use super::cache::{Entry, EntryKey};
 use super::dedupe::WindowKey;
 use super::dependency::Resolution;
 use super::history::History;
@@ -46,6 +47,7 @@ enum Record<'a> {
     Run(RunId, Cow<'a, RunRow>),
     Item(ItemKey, Cow<'a, ItemRow>),
     Folder(Folder, Cow<'a, FolderRow>),
+    Cached(EntryKey, Cow<'a, Entry>),
 }
 
 impl QueueStateMachine {
@@ -63,6 +65,7 @@ impl QueueStateMachine {
         self.pipelines.versions.snapshot_begin();
         self.pipelines.runs.snapshot_begin();
         self.pipelines.items.snapshot_begin();
+        self.cache.rows.snapshot_begin();
         self.folders.rows.snapshot_begin();
         self.snapshot = Some((self.header.clone(), self.state_digest()));
     }
@@ -91,6 +94,7 @@ impl QueueStateMachine {
             && rows!(windows.rows, Window)
             && rows!(resolutions, Resolution)
             && rows!(schedules, Schedule)
+            && rows!(cache.rows, Cached)
             && rows!(folders.rows, Folder);
     }
 
@@ -117,6 +121,7 @@ impl QueueStateMachine {
                 Record::Version(key, row) => self.link_version(key, row.into_owned()),
                 Record::Run(id, row) => self.link_run(id, row.into_owned()),
                 Record::Item(key, row) => self.link_item(key, row.into_owned()),
+                Record::Cached(key, row) => self.link_entry(key, row.into_owned()),
                 Record::Folder(folder, row) => self.folders.link(folder, *row),
             };
             if !is_valid {

@@ -42,7 +42,14 @@ impl QueueStateMachine {
         let (id, job) = (key.run, self.job(key.job));
         let (state, after) = (job.state, job.run_key(key.job));
         let link = job.stage().filter(|_| state == State::Completed).cloned();
+        let of_input = after
+            .is_none()
+            .then(|| self.pipelines.input_job(key, job))
+            .flatten();
         self.pipelines.jobs.extend(after);
+        if let Some(ended) = &of_input {
+            self.pipelines.by_input.remove(ended);
+        }
         let run = self.run_mut(id);
         let stage = &mut run.stages[key.stage];
         adjust(count_mut(&mut stage.counts, before), 1, false);
@@ -63,6 +70,9 @@ impl QueueStateMachine {
                 let group = ItemKey::first(id, Purpose::Group(key.job), key.stage);
                 let removed = self.take_items(group, usize::MAX).len();
                 self.steps_left = self.steps_left.saturating_sub(removed);
+            }
+            if let Some(ended) = of_input {
+                self.input_job_ended(ctx, ended);
             }
             if is_idle {
                 self.advance_run(ctx, id);
@@ -85,7 +95,7 @@ impl QueueStateMachine {
                 continue;
             }
             let continues = match stage.kind {
-                StageKind::Join => self.continue_join(ctx, id, index),
+                StageKind::Join if stage.by.is_none() => self.continue_join(ctx, id, index),
                 StageKind::Reduce => self.continue_reduce(ctx, id, index),
                 _ => false,
             };
@@ -177,7 +187,7 @@ impl QueueStateMachine {
     }
 
     /// Adds a job of a join or reduce stage. Its payload is `null`, because its worker reads the items with a query.
-    fn add_combining_job(
+    pub(super) fn add_combining_job(
         &mut self,
         ctx: &mut Ctx<'_>,
         (id, index): (RunId, usize),

@@ -9,6 +9,7 @@
 
 use super::advance::Alarm;
 use super::blobs::{self, BlobsHeader, Folders};
+use super::cache::Cache;
 use super::dedupe::Windows;
 use super::dependency::{self, Resolution};
 use super::history::History;
@@ -52,6 +53,7 @@ pub(super) struct Capacity {
     pub(super) sessions: usize,
     pub(super) batches: usize,
     pub(super) unused_folders: usize,
+    pub(super) cache_entries: usize,
     pub(super) kept_jobs: u64,
     pub(super) kept_bytes: u64,
     /// Maximum steps of each kind that [`QueueStateMachine::advance_steps`] takes in a log entry. At a few microseconds each, they
@@ -68,6 +70,7 @@ impl Default for Capacity {
             sessions: limits::SESSIONS_MAX,
             batches: limits::BATCHES_MAX,
             unused_folders: blobs::ROWS_MAX,
+            cache_entries: limits::CACHE_ENTRIES_MAX,
             kept_jobs: limits::KEPT_JOBS_MAX,
             kept_bytes: limits::KEPT_BYTES_MAX,
             steps: 1_000,
@@ -116,6 +119,7 @@ pub struct QueueStateMachine {
     pub(super) turns: Table<(QueueId, Flow), Turn>,
     pub(super) workers: Table<Arc<str>, Worker>,
     pub(super) pipelines: Pipelines,
+    pub(super) cache: Cache,
     pub(super) folders: Folders,
     /// The payloads, results, checkpoints and log tails, from machine level 2 on. The replica adds them to snapshots.
     pub(super) values: Values,
@@ -151,7 +155,7 @@ pub struct QueueStateMachine {
     /// The queue of the last lease that has ended in this log entry, and its worker if the end has freed resources. The requests
     /// that wait for either are already woken, so further leases with the same pair need not wake them again.
     pub(super) woken: Option<(QueueId, Option<Arc<str>>)>,
-    /// The XOR of the digests of all jobs and of all items of pipelines.
+    /// The XOR of the digests of all jobs, and of the items and cached results of pipelines.
     pub(super) rows_digest: u64,
     /// Approximate memory of the jobs, batches, schedules, pipelines, buckets and workers, and of the texts of the sessions, in bytes.
     pub(super) memory: u64,
@@ -324,7 +328,7 @@ impl QueueStateMachine {
             || (job.flags.has(JobFlags::RETIRED) && !job.state.is_final())
             || job
                 .run_key(id)
-                .is_some_and(|key| !self.pipelines.link_job(key))
+                .is_some_and(|key| !self.pipelines.link_job(key, &job))
         {
             return false;
         }

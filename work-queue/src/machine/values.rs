@@ -47,6 +47,13 @@ pub(super) fn answer_fields(answer: &mut Answer, visit: &mut impl FnMut(Field<'_
             let payloads = items.iter_mut().map(|view| &mut view.item.payload);
             payloads.map(Field::Bytes).for_each(visit);
         }
+        Answer::CacheEntry(found) => {
+            if let Some(done) = &mut found.entry {
+                visit(Field::Bytes(&mut done.result));
+                let records = done.cache.iter_mut().map(|note| &mut note.items);
+                records.map(Field::Bytes).for_each(visit);
+            }
+        }
         Answer::Queue(_)
         | Answer::Queues(..)
         | Answer::Batch(_)

@@ -3,8 +3,8 @@
 use super::{Queue, events, jobs, results};
 use crate::follow::POLL_MS;
 use crate::machine::{
-    Answer, Command, Item, ItemPosition, ItemView, JobId, NewRun, PipelineSpec, PipelineView,
-    Query, RunId, RunState, RunView, limits,
+    Answer, CacheKey, CacheLookup, Command, Item, ItemPosition, ItemView, JobId, NewRun,
+    PipelineSpec, PipelineView, Query, Reply, RunId, RunState, RunView, limits,
 };
 use futures::{Stream, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error};
@@ -14,6 +14,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::time::Duration;
+
+/// Maximum number of requests that clean a pipeline. Each removes 1,000 rows, but running jobs can keep adding some.
+const CLEAN_REQUESTS_MAX: usize = 10_000;
 
 /// The items of several requests, each with the index of its first item.
 type ItemRequests = VecDeque<(u32, Vec<Item>)>;
@@ -72,6 +75,47 @@ impl Queue {
     pub async fn delete_pipeline(&self, name: &str) -> Result<(), Error> {
         let pipeline = Name::new(name)?;
         self.done(Command::DeletePipeline { pipeline }).await
+    }
+
+    /// Removes the cached results of a pipeline, its final runs, and their jobs. The [cleanup](Queue::collect_blobs) then deletes their
+    /// files after the keep time. Unfinished runs continue.
+    pub async fn clean_pipeline(&self, name: &str) -> Result<(), Error> {
+        let pipeline = Name::new(name)?;
+        let (clean, mut backoff) = (Command::CleanPipeline { pipeline }, Backoff::default());
+        for request in 0..CLEAN_REQUESTS_MAX {
+            match self.execute(clean.clone()).await.and_then(Reply::count) {
+                Ok(0) => return Ok(()),
+                Ok(_) => backoff.reset(),
+                // A deleted pipeline disappears with its last run.
+                Err(error) if error.code == Code::NotFound && request > 0 => return Ok(()),
+                Err(error) if error.code == Code::OverQuota => {
+                    tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        bail!(
+            DeadlineExceeded,
+            "pipeline {name} is only partly cleaned, because its runs keep adding results; repeat this when they have ended"
+        )
+    }
+
+    /// Returns what the cache of a pipeline has for a job in this queue.
+    #[doc(hidden)]
+    pub async fn cache_entry(
+        &self,
+        pipeline: &Name,
+        queue: &Name,
+        key: CacheKey,
+    ) -> Result<CacheLookup, Error> {
+        let (pipeline, queue) = (pipeline.clone(), queue.clone());
+        self.query(Query::CacheEntry {
+            pipeline,
+            queue,
+            key,
+        })
+        .await?
+        .cache_entry()
     }
 
     /// Returns an item with this payload as JSON. A large payload is moved to the [blob store](Queue::blobs).

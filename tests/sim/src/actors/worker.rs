@@ -330,6 +330,7 @@ impl Worker {
                 outputs: Vec::new(),
                 log: None,
                 handover: None,
+                cache: None,
             });
             effects.calls.push((number, self.settle(lease, settlement)));
         }

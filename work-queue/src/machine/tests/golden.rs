@@ -98,6 +98,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         outputs: vec![blob()],
         log: None,
         handover: None,
+        cache: None,
     });
     vec![
         (

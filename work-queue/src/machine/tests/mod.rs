@@ -248,6 +248,7 @@ pub(super) fn complete(result: &str) -> Settlement {
         outputs: Vec::new(),
         log: None,
         handover: None,
+        cache: None,
     })
 }
 

@@ -4,6 +4,7 @@
 //! cancelled. A *child* is a job of a batch.
 
 use super::blobs::{BlobSettings, BlobUsage};
+use super::cache::CacheNote;
 use super::ids::{BatchId, JobId, LeaseId, ObjectId, RunId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
 use super::pipeline::PipelineSpec;
@@ -49,6 +50,8 @@ pub struct Completion {
     pub log: Option<Box<Blob>>,
     /// For a job of a run: what it passes to the next stages, if that is not the default.
     pub handover: Option<Box<Handover>>,
+    /// For a job of a run in edition 2: its key in the cache.
+    pub cache: Option<Box<CacheNote>>,
 }
 
 impl Completion {
@@ -57,7 +60,8 @@ impl Completion {
         let log = self.log.as_deref().map(std::slice::from_ref);
         let routes = self.handover.iter().flat_map(|it| &it.routes);
         let routes = routes.map(|route| route.len()).sum::<usize>();
-        self.result.len() + blobs_bytes(&self.outputs) + log.map_or(0, blobs_bytes) + routes
+        let cache = self.cache.as_deref().map_or(0, CacheNote::bytes);
+        self.result.len() + blobs_bytes(&self.outputs) + log.map_or(0, blobs_bytes) + routes + cache
     }
 }
 
@@ -309,6 +313,11 @@ pub enum Command {
         from: Option<Name>,
         key: Option<Arc<str>>,
     },
+    /// Removes a limited number of the cached results of a pipeline, of its final runs and of their jobs. Replies with the count 0
+    /// once none is left.
+    CleanPipeline { pipeline: Name },
+    /// Sent by the leader when memory runs low: removes up to `max` cached results, beginning with those that expire first.
+    EvictCache { max: u64 },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -356,6 +365,15 @@ impl Command {
             Self::FeedRun { items, .. } | Self::Emit { items, .. } => items,
             _ => &[],
         }
+    }
+
+    /// Returns the declared files of the definition that the command stores.
+    pub(crate) fn declared_files(&self) -> impl Iterator<Item = &Blob> {
+        let spec = match self {
+            Self::PutPipeline { spec, .. } => Some(spec),
+            _ => None,
+        };
+        spec.into_iter().flat_map(|spec| spec.stored_files())
     }
 
     /// Like [`Command::new_items`], but for modification.
@@ -417,6 +435,8 @@ impl Command {
             | Self::ReleaseWorker { .. }
             | Self::ConfigureBlobs { .. }
             | Self::CollectBlobs { .. }
+            | Self::CleanPipeline { .. }
+            | Self::EvictCache { .. }
             | Self::Evict { .. } => Growth::Removes,
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => Growth::Removes,
@@ -466,9 +486,9 @@ impl Command {
             Self::PutSchedule { name, .. } | Self::DeleteSchedule { name } => {
                 (Role::Operator, Target::Named(name))
             }
-            Self::PutPipeline { pipeline, .. } | Self::DeletePipeline { pipeline } => {
-                (Role::Operator, Target::Named(pipeline))
-            }
+            Self::PutPipeline { pipeline, .. }
+            | Self::CleanPipeline { pipeline }
+            | Self::DeletePipeline { pipeline } => (Role::Operator, Target::Named(pipeline)),
             Self::CollectBlobs { .. } => (Role::Operator, Target::Cluster),
             Self::DeleteQueue { queue } => (Role::Admin, Target::Queue(queue)),
             // A short keep time can make backups useless.
@@ -478,6 +498,7 @@ impl Command {
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
             | Self::Evict { .. }
+            | Self::EvictCache { .. }
             | Self::Tick { .. } => (Role::Admin, Target::Cluster),
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => (Role::Admin, Target::Cluster),
@@ -538,6 +559,8 @@ impl Command {
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
             | Self::Evict { .. }
+            | Self::CleanPipeline { .. }
+            | Self::EvictCache { .. }
             | Self::Tick { .. } => Vec::new(),
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => Vec::new(),

@@ -1,12 +1,38 @@
-//! The commands and fields that machine level 2 adds. A node of version 0.1.0 cannot decode them.
+//! The commands and fields that each machine level adds. A node of an earlier version cannot decode them.
 //!
-//! Level 2 is the release 0.1.1, so this list never changes. A new command or field needs a new level.
+//! Level 2 is the release 0.1.1, so its list never changes.
 
-use super::Command;
+use super::{Command, Settlement, limits};
 
 impl Command {
-    /// Returns the name of a field or an operation that needs machine level 2, if the command uses one.
-    pub(crate) fn level_2_feature(&self) -> Option<&'static str> {
+    /// Returns the machine level that the command needs, and the field or operation that needs it, unless that level is 1.
+    pub(crate) fn needed_level(&self) -> Option<(u16, &'static str)> {
+        let newest = self.level_3_feature().map(|it| (limits::CACHE_LEVEL, it));
+        newest.or_else(|| Some((limits::DISK_LEVEL, self.level_2_feature()?)))
+    }
+
+    fn level_3_feature(&self) -> Option<&'static str> {
+        match self {
+            Self::CleanPipeline { .. } | Self::EvictCache { .. } => Some("cleaning a pipeline"),
+            Self::PutPipeline { spec, .. } if spec.edition.is_some() => Some("edition 2"),
+            // The other new fields of a checked definition need that edition.
+            Self::PutPipeline { spec, .. } => {
+                let mut stages = spec.stages.iter();
+                stages.find_map(|it| it.by.map(|_| "by").or(it.publish.then_some("publish")))
+            }
+            Self::StartRun { run, .. } if !run.params.is_empty() => Some("params"),
+            Self::StartRun { run, .. } if run.again || run.from.is_some() => {
+                Some("repeating a completed run")
+            }
+            Self::Settle { settle, .. } => settle.iter().find_map(|it| match &it.settlement {
+                Settlement::Complete(done) => done.cache.as_ref().map(|_| "the cache"),
+                _ => None,
+            }),
+            _ => None,
+        }
+    }
+
+    fn level_2_feature(&self) -> Option<&'static str> {
         match self {
             Self::ResumeRun { .. } => Some("resuming a run"),
             Self::PutPipeline { spec, .. } if spec.stages.iter().any(|it| it.emits) => {

@@ -3,6 +3,8 @@
 
 /// The machine level from which payloads and results are on disk. It raises several limits.
 pub(crate) const DISK_LEVEL: u16 = 2;
+/// The machine level that adds edition 2 of pipelines, with their cache.
+pub(crate) const CACHE_LEVEL: u16 = 3;
 
 /// Maximum size of a payload, a result or a checkpoint from machine level 2 on. A job of this size fits into a log entry with all
 /// its options. Larger data belongs in a blob.
@@ -116,6 +118,16 @@ pub const SHARDS_MAX: u32 = 256;
 pub const GROUP_MAX: u32 = 1_000;
 /// How long a final run is stored if its pipeline does not set `retention_ms`.
 pub const RUN_RETENTION_MS: u64 = 86_400_000;
+/// Maximum number of parameters of a stage, and of those that a run overrides.
+pub const PARAMS_MAX: usize = 64;
+/// Maximum number of declared files in all stages. Their references are a part of the definition.
+pub const DECLARED_FILES_MAX: usize = 128;
+/// How long a cached result is stored after its last use, if its pipeline does not set `cache_retention_ms`.
+pub const CACHE_RETENTION_MS: u64 = 30 * 86_400_000;
+/// The size of the cache of a pipeline that does not set `cache_max_bytes`.
+pub const CACHE_BYTES: u64 = 100 << 30;
+/// Maximum number of entries in the caches of all pipelines. Each is a row in the memory of every replica.
+pub const CACHE_ENTRIES_MAX: usize = 1_000_000;
 
 /// Maximum number of names in one request of a cleanup. Even the longest ones then fit into a log entry.
 pub const BLOB_NAMES_MAX: usize = 500;

@@ -9,6 +9,7 @@
 )]
 
 mod blobs;
+mod cache;
 mod command;
 mod event;
 mod history;
@@ -31,6 +32,7 @@ mod view;
 mod worker;
 
 pub use blobs::*;
+pub use cache::*;
 pub use command::*;
 pub use event::*;
 pub use history::*;

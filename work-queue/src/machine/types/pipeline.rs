@@ -1,5 +1,6 @@
 //! The definition of a pipeline. The same types are read from files, sent in requests and stored in the log.
 
+use super::job::Blob;
 use super::resources::{self, Resources};
 use quorate_core::types::{LogTime, Name, integer};
 use quorate_core::{codec, hash};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 pub struct PipelineSpec {
     /// The name of the pipeline. If a request names the pipeline too, both must be equal.
     pub name: Option<Name>,
-    /// The first stage receives the input of a run.
+    /// The first stage receives the input of a run. In edition 2, so does each other stage without sources.
     #[cfg_attr(feature = "server", schema(min_items = 1, max_items = 64))]
     pub stages: Vec<Stage>,
     /// How long a final run and its results are stored. Default one day.
@@ -29,6 +30,21 @@ pub struct PipelineSpec {
     /// another, without a keep time. Needs machine level 2.
     #[serde(default)]
     pub free_intermediate_files: bool,
+    /// Selects the defaults. Edition 2 caches results and keeps directories, and needs machine level 3. Absent is 1.
+    #[serde(default, deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 2))]
+    pub edition: Option<u32>,
+    /// In edition 2: how long a cached result is stored after its last use. Default 30 days.
+    #[serde(default, deserialize_with = "integer")]
+    #[cfg_attr(
+        feature = "server",
+        schema(minimum = 10_000, maximum = 31_622_400_000_u64)
+    )]
+    pub cache_retention_ms: Option<u64>,
+    /// In edition 2: the size to which the cache shrinks after each run. Default 100 GiB.
+    #[serde(default, deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(maximum = 9_007_199_254_740_992_u64))]
+    pub cache_max_bytes: Option<u64>,
 }
 
 /// A stage of a pipeline.
@@ -41,7 +57,7 @@ pub struct Stage {
     /// Default `map`.
     #[serde(default)]
     pub kind: StageKind,
-    /// The stages whose items this stage receives. Only the first stage has none.
+    /// The stages whose items this stage receives. Without any, it receives the input of the run.
     #[serde(default)]
     pub from: Vec<Name>,
     /// The queue of its jobs. Defaults to `PIPELINE--STAGE`. A copier, a merger, a sharder, and a filter or splitter with a
@@ -80,6 +96,34 @@ pub struct Stage {
     /// Whether the stage passes on only the items that its jobs emit. Otherwise, the result of a job that emits nothing is an item.
     #[serde(default)]
     pub emits: bool,
+    /// Whether its items are results of the run even if other stages receive them. Needs machine level 3.
+    #[serde(default)]
+    pub publish: bool,
+    /// Makes a join run one job for each group of items. Needs machine level 3.
+    pub by: Option<JoinBy>,
+    /// In edition 2: a script for `sh -eu`. It is stored as a `command`.
+    pub shell: Option<String>,
+    /// In edition 2: the parameters and their defaults. A command receives each as `WORK_PARAM_NAME`.
+    #[serde(default)]
+    pub params: BTreeMap<String, String>,
+    /// In edition 2: the relative paths of the files and directories that a command finds in `WORK_FILES_DIR`.
+    #[serde(default)]
+    pub files: Vec<String>,
+    /// The content of each of these files, by its path. The command line uploads them when it stores a definition.
+    #[serde(default)]
+    pub stored_files: BTreeMap<String, Blob>,
+    /// In edition 2: whether an unchanged job takes its stored result. By default, a stage with a command does.
+    pub cache: Option<bool>,
+}
+
+/// The groups of a join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum JoinBy {
+    /// The items that come from one input of the run. An input of which no item arrives has no job.
+    Input,
 }
 
 /// The function of a stage.
@@ -166,12 +210,56 @@ impl PipelineSpec {
             drop_exit_code: None,
             job: StageJob::default(),
             emits: false,
+            params: BTreeMap::new(),
+            files: Vec::new(),
+            stored_files: BTreeMap::new(),
+            cache: None,
             ..stage.clone()
         };
-        self.stages
-            .iter()
-            .map(node)
-            .eq(other.stages.iter().map(node))
+        self.edition == other.edition
+            && self
+                .stages
+                .iter()
+                .map(node)
+                .eq(other.stages.iter().map(node))
+    }
+
+    /// Whether the definition has the defaults of edition 2.
+    #[doc(hidden)]
+    pub fn is_edition_2(&self) -> bool {
+        self.edition >= Some(2)
+    }
+
+    /// Returns for each stage of a checked definition whether it is the stage `first`, or receives items that have passed it.
+    #[doc(hidden)]
+    pub fn stages_from(&self, first: Option<&Name>) -> Vec<bool> {
+        let mut found = Vec::with_capacity(self.stages.len());
+        for (index, stage) in self.stages.iter().enumerate() {
+            found.push(Some(&stage.name) == first || self.sources(index).any(|it| found[it]));
+        }
+        found
+    }
+
+    /// Returns the indexes of the stages of a checked definition through which items can reach a stage.
+    pub(crate) fn ancestors(&self, stage: usize) -> Vec<usize> {
+        let (mut names, mut found) = (Vec::from_iter(&self.stages[stage].from), Vec::new());
+        for (index, earlier) in self.stages[..stage].iter().enumerate().rev() {
+            if names.contains(&&earlier.name) {
+                names.extend(&earlier.from);
+                found.push(index);
+            }
+        }
+        found
+    }
+
+    /// Returns the indexes of the stages that receive the input of a run.
+    pub(crate) fn roots(&self) -> impl Iterator<Item = usize> {
+        (0..self.stages.len()).filter(|it| self.stages[*it].from.is_empty())
+    }
+
+    /// Returns the contents of the declared files of all stages.
+    pub(crate) fn stored_files(&self) -> impl Iterator<Item = &Blob> {
+        self.stages.iter().flat_map(|it| it.stored_files.values())
     }
 
     /// Returns the index of each stage that receives the items of `source`, with the position of `source` in its `from`.
@@ -216,6 +304,13 @@ impl Stage {
             group: None,
             job: StageJob::default(),
             emits: false,
+            publish: false,
+            by: None,
+            shell: None,
+            params: BTreeMap::new(),
+            files: Vec::new(),
+            stored_files: BTreeMap::new(),
+            cache: None,
         }
     }
 
@@ -230,9 +325,21 @@ impl Stage {
         }
     }
 
-    /// Whether two stages have the same command and URL.
+    /// Whether two stages have the same command, URL, parameters and declared files.
     pub fn has_work_of(&self, other: &Self) -> bool {
-        (&self.command, &self.http) == (&other.command, &other.http)
+        let [own, others] = [self, other].map(|it| {
+            it.stored_files
+                .iter()
+                .map(|(path, file)| (path, &file.sha256))
+        });
+        (&self.command, &self.http, &self.params) == (&other.command, &other.http, &other.params)
+            && own.eq(others)
+    }
+
+    /// Returns the variable in which a command receives a parameter.
+    #[doc(hidden)]
+    pub fn param_variable(name: &str) -> String {
+        format!("WORK_PARAM_{}", name.to_ascii_uppercase().replace('-', "_"))
     }
 
     /// Whether the stage has a command or a URL.
@@ -244,7 +351,9 @@ impl Stage {
     /// the pipeline's name, and of the stage's name, kind, command and URL.
     pub(crate) fn command_label(&self, pipeline: &Name) -> String {
         let queue = codec::encode(&self.queue);
-        let work = codec::encode(&(pipeline, &self.name, self.kind, &self.command, &self.http));
+        let mut work = codec::encode(&(pipeline, &self.name, self.kind, &self.command, &self.http));
+        // Only edition 2 sets this field, and a worker of version 0.1.1 does not know that edition.
+        work.extend(self.cache.map(|_| 2));
         let [queue, work] = [queue, work].map(|bytes| hash::fold_bytes(0, &bytes));
         format!("{queue:016x}:{work:016x}")
     }

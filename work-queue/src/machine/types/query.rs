@@ -1,6 +1,7 @@
 //! Queries and their responses.
 
 use super::blobs::BlobStoreView;
+use super::cache::{CacheKey, CacheLookup};
 use super::history::{QueueEvent, Subject};
 use super::ids::{BatchId, JobId, ObjectId, Position, RunId};
 use super::pipeline::PipelineView;
@@ -103,6 +104,12 @@ pub enum Query {
     },
     /// The settings and the usage of the files of the cluster, and the states of the folders of these files.
     BlobStore { names: Vec<Arc<str>> },
+    /// The cached result of a job in this queue.
+    CacheEntry {
+        pipeline: Name,
+        queue: Name,
+        key: CacheKey,
+    },
 }
 
 impl Query {
@@ -201,4 +208,6 @@ pub enum Answer {
     Items(Vec<ItemView>, Option<ItemPosition>),
     /// The files of the cluster.
     BlobStore(Box<BlobStoreView>),
+    /// What the cache has for a key.
+    CacheEntry(Box<CacheLookup>),
 }

@@ -1,6 +1,7 @@
 //! Replies to commands.
 
 use super::blobs::{BlobStoreView, FolderState};
+use super::cache::CacheLookup;
 use super::history::QueueEvent;
 use super::ids::{BatchId, JobId, LeaseId, Position, RunId, SessionId};
 use super::job::Blob;
@@ -141,6 +142,7 @@ contents! {
         runs: (Vec<RunView>, Option<RunId>) = Self::Runs(runs, next) => (runs, next);
         items: (Vec<ItemView>, Option<ItemPosition>) = Self::Items(items, next) => (items, next);
         blob_store: BlobStoreView = Self::BlobStore(view) => *view;
+        cache_entry: CacheLookup = Self::CacheEntry(found) => *found;
         owners: Vec<Option<Arc<str>>> = Self::Owners(owners) => owners;
     }
 }

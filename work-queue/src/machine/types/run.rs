@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_core::types::{LogTime, Name};
 use quorate_core::{codec, hash};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
@@ -89,6 +90,12 @@ pub struct NewRun {
     pub key_window_ms: Option<u64>,
     /// W3C trace context for all jobs of the run.
     pub traceparent: Option<Arc<str>>,
+    /// Overrides parameters, in each stage that declares them. Needs machine level 3.
+    pub params: BTreeMap<String, String>,
+    /// This stage and the later ones take no results from the cache. Needs machine level 3.
+    pub from: Option<Name>,
+    /// Whether a completed run with the same key gives it to a new run, instead of being returned. Needs machine level 3.
+    pub again: bool,
 }
 
 impl NewRun {
@@ -136,6 +143,11 @@ pub struct StageInfo {
     pub emitted: u32,
     /// The exit code with which the command of a filter drops its item.
     pub drop_exit_code: Option<u32>,
+    /// The edition of the pipeline. Absent is 1.
+    pub edition: Option<u32>,
+    /// Whether the job must run even if the cache has its result.
+    #[serde(default)]
+    pub forced: bool,
 }
 
 /// State of a run.
@@ -204,6 +216,8 @@ pub struct RunView {
     pub requested: Option<LogTime>,
     /// The hash of its input, see [`NewRun::fingerprint`]. It is absent at machine level 1.
     pub fingerprint: Option<u64>,
+    /// The parameters that it overrides.
+    pub params: BTreeMap<String, String>,
 }
 
 /// A stage in a run.
@@ -232,6 +246,12 @@ pub struct StageView {
     pub per_second: f64,
     /// The estimated time until the stage is completed, at the rates so far.
     pub eta_ms: Option<u64>,
+    /// The number of its completed jobs that took their result from the cache.
+    #[serde(default)]
+    pub cached: u64,
+    /// In edition 2: whether its completed jobs differ in their command, scripts, declared files, parameters or variables.
+    #[serde(default)]
+    pub mixed: bool,
 }
 
 /// An item that a run stores: a result, or the input of a join or reduce job.
