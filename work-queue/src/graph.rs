@@ -1,4 +1,33 @@
-//! Arranges the stages of a pipeline in columns, for the pictures of the dashboard and the command line.
+//! Arranges the stages of a pipeline in columns and describes them, for the pictures of the dashboard and the command line.
+
+use crate::machine::Stage;
+
+/// Maximum number of parameters, and of files, in the notes of a stage.
+const NOTED_MAX: usize = 4;
+/// Maximum number of characters of each.
+const NOTE_CHARS_MAX: usize = 40;
+
+/// Returns a short list of the options of a stage: `by`, `publish`, the defaults of its parameters, and its declared files.
+pub fn notes(stage: &Stage) -> String {
+    let flags = [
+        stage.by.map(|_| "by input"),
+        stage.publish.then_some("publish"),
+    ];
+    let mut notes = Vec::from_iter(flags.into_iter().flatten().map(str::to_owned));
+    let params = stage.params.iter().map(|(name, it)| format!("{name}={it}"));
+    for list in [&Vec::from_iter(params), &stage.files] {
+        for text in list.iter().take(NOTED_MAX) {
+            notes.push(match text.char_indices().nth(NOTE_CHARS_MAX) {
+                Some((end, _)) => format!("{}…", &text[..end]),
+                None => text.clone(),
+            });
+        }
+        if list.len() > NOTED_MAX {
+            notes.push(format!("{} more", list.len() - NOTED_MAX));
+        }
+    }
+    notes.join(", ")
+}
 
 /// A place in a column: a stage, or the space through which an edge passes the column.
 #[derive(Debug)]
@@ -100,6 +129,30 @@ mod tests {
                 (None, 1, 2),
                 (Some(2), 2, 1)
             ]
+        );
+    }
+
+    #[test]
+    fn each_stage_without_sources_is_in_the_first_column() {
+        let layout = Layout::new(&[vec![], vec![0], vec![], vec![1, 2]]);
+        let places = layout.cells.iter().map(|it| (it.column, it.half_rows));
+        assert_eq!(
+            Vec::from_iter(places),
+            [(0, 0), (1, 0), (0, 2), (1, 2), (2, 1)]
+        );
+    }
+
+    #[test]
+    fn the_notes_of_a_stage_are_short() {
+        let stage = serde_json::json!({
+            "name": "s", "by": "input", "publish": true, "params": {"p": "ü".repeat(50)}, "files": ["a", "b", "c", "d", "e", "f"],
+        });
+        assert_eq!(
+            notes(&serde_json::from_value(stage).unwrap()),
+            format!(
+                "by input, publish, p={}…, a, b, c, d, 2 more",
+                "ü".repeat(38)
+            )
         );
     }
 }

@@ -17,6 +17,8 @@ const TITLE: usize = 36;
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) kind: String,
+    /// Its options, such as parameters. It may be empty.
+    pub(crate) notes: String,
     /// Its command, endpoint or rule.
     pub(crate) detail: String,
     /// The queue, if the stage has jobs.
@@ -25,11 +27,27 @@ pub(crate) struct Node {
     pub(crate) from: Vec<(usize, String)>,
 }
 
+impl Node {
+    /// Returns the notes and the detail. The notes come first, because a terminal cuts off a long command.
+    fn description(&self) -> String {
+        match self.notes.as_str() {
+            "" => self.detail.clone(),
+            notes => format!("[{notes}] {}", self.detail),
+        }
+    }
+}
+
 /// Returns a table with one stage per row. Its first column has a lane for each edge, as in `git log --graph`.
 pub(crate) fn table(nodes: &[Node]) -> Table {
     let mut table = Table::new(&["", "STAGE", "KIND", "QUEUE", "DOES"]);
+    let roots = (0..nodes.len()).filter(|it| nodes[*it].from.is_empty());
     // The stage to which each lane leads.
-    let mut lanes: Vec<Option<usize>> = Vec::new();
+    let mut lanes = Vec::from_iter(roots.map(Some));
+    if lanes.len() > 1 {
+        table.row([&"○", &"(input)"]);
+        let all = Vec::from_iter(0..lanes.len());
+        table.row([&line(&lanes, &all, ['├', '┬', '╮'])]);
+    }
     for (place, node) in nodes.iter().enumerate() {
         let arriving = (0..lanes.len()).filter(|lane| lanes[*lane] == Some(place));
         let arriving: Vec<usize> = arriving.collect();
@@ -46,7 +64,7 @@ pub(crate) fn table(nodes: &[Node]) -> Table {
             &format!("{}{routes}", node.name),
             &node.kind,
             &node.queue.as_deref().unwrap_or("-"),
-            &node.detail,
+            &node.description(),
         ]);
         let mut leaving = Vec::new();
         for next in (0..nodes.len()).filter(|next| nodes[*next].from.iter().any(|f| f.0 == place)) {
@@ -133,6 +151,7 @@ pub(crate) fn svg(title: &str, nodes: &[Node]) -> String {
 
 /// Returns the box of a stage. It is blue if workers run the stage, and gray if the cluster does.
 fn stage(node: &Node, x: usize, y: usize) -> String {
+    let separator = if node.notes.is_empty() { "" } else { ", " };
     let colors = match node.queue {
         Some(_) => "fill='#e8f2fa' stroke='#0072b2'",
         None => "fill='#f3f3f3' stroke='#888' stroke-dasharray='4 3'",
@@ -141,9 +160,12 @@ fn stage(node: &Node, x: usize, y: usize) -> String {
         "<g transform='translate({x} {y})'><title>{}</title><rect width='{WIDTH}' height='{HEIGHT}' rx='8' {colors}/>\
          <text x='10' y='21' font-size='14' font-weight='bold'>{}</text><text x='10' y='38' fill='#555'>{}</text>\
          <text x='10' y='56' font-family='monospace' font-size='10'>{}</text></g>\n",
-        text(&format!("{}: {}", node.name, node.detail), usize::MAX),
+        text(
+            &format!("{}: {}", node.name, node.description()),
+            usize::MAX
+        ),
         text(&node.name, 17),
-        node.kind,
+        text(&format!("{}{separator}{}", node.kind, node.notes), 26),
         text(&node.detail, 26),
     )
 }
@@ -174,6 +196,7 @@ mod tests {
         let node = |(name, from): (char, &[(usize, &str)])| Node {
             name: name.to_string(),
             kind: "map".to_owned(),
+            notes: String::new(),
             detail: "a<b&&c".to_owned(),
             queue: None,
             from: from.iter().map(|(at, to)| (*at, to.to_string())).collect(),
@@ -181,13 +204,15 @@ mod tests {
         ('a'..).zip(from).map(node).collect()
     }
 
+    /// Returns the lanes and the names in a table.
+    fn lines(nodes: &[Node]) -> Vec<String> {
+        let text = table(nodes).to_text(false, None);
+        let start = |line: &str| line.split("map").next().unwrap().trim_end().to_owned();
+        text.lines().skip(1).map(start).collect()
+    }
+
     #[test]
     fn each_edge_has_a_lane() {
-        let text = table(&nodes()).to_text(false, None);
-        let lines = text.lines().skip(1);
-        let lines: Vec<_> = lines
-            .map(|line| line.split("map").next().unwrap().trim_end())
-            .collect();
         let expected = [
             "●      a",
             "├─┬─╮",
@@ -197,7 +222,7 @@ mod tests {
             "├─┴─╯",
             "●      e [*]",
         ];
-        assert_eq!(lines, expected);
+        assert_eq!(lines(&nodes()), expected);
     }
 
     #[test]
@@ -205,5 +230,18 @@ mod tests {
         let svg = svg("p", &nodes());
         assert_eq!(svg.matches("marker-end").count(), 6);
         assert!(svg.contains("a&lt;b&amp;&amp;c") && !svg.contains("a<b"));
+    }
+
+    #[test]
+    fn several_stages_receive_the_input_and_show_their_options() {
+        let yaml = "{edition: 2, stages: [{name: a, publish: true, params: {p: '<'}, shell: cat}, {name: b}, {name: c, from: [a, b]}]}";
+        let mut spec = quorate_work_queue::PipelineSpec::from_yaml(yaml).unwrap();
+        spec.check(&quorate_work_queue::Name::new("p").unwrap())
+            .unwrap();
+        let nodes = crate::view::nodes(&spec);
+        let expected = ["○    (input)", "├─╮", "● │  a", "│ ●  b", "├─╯", "●    c"];
+        assert_eq!(lines(&nodes), expected);
+        assert_eq!(nodes[0].description(), "[publish, p=<] cat");
+        assert!(svg("p", &nodes).contains(">map, publish, p=&lt;<"));
     }
 }

@@ -7,6 +7,7 @@ use crate::pipeline::graph::{self, Node};
 use crate::pipeline::origin::input_of;
 use crate::table::Table;
 use quorate_core::text::count;
+use quorate_work_queue::graph::notes;
 use quorate_work_queue::{
     ItemView, JobId, JobView, PipelineSpec, PipelineView, Queue, RunView, Stage, StageKind,
     StageState, StageView,
@@ -31,7 +32,8 @@ pub(crate) fn nodes(spec: &PipelineSpec) -> Vec<Node> {
         Node {
             name: stage.name.to_string(),
             kind: stage.kind.to_string(),
-            detail: detail(stage),
+            notes: notes(stage),
+            detail: detail(stage, spec.is_edition_2()),
             queue: stage.queue.as_ref().map(ToString::to_string),
             from: from.collect(),
         }
@@ -40,7 +42,7 @@ pub(crate) fn nodes(spec: &PipelineSpec) -> Vec<Node> {
 }
 
 /// Returns the rule of a stage, and its command or endpoint.
-fn detail(stage: &Stage) -> String {
+fn detail(stage: &Stage, is_edition_2: bool) -> String {
     let mut parts = Vec::from_iter(stage.shards.map(|shards| count(shards, "shard")));
     parts.extend(stage.label.as_ref().map(|label| match stage.kind {
         StageKind::Filter if stage.values.is_empty() => format!("keeps {label}"),
@@ -50,6 +52,9 @@ fn detail(stage: &Stage) -> String {
     parts.extend(stage.http.iter().map(|url| format!("POST {url}")));
     let words = match &stage.command[..] {
         [_, option, script] if option == "-c" => std::slice::from_ref(script),
+        [shell @ .., script] if is_edition_2 && *shell == ["sh", "-eu", "-c"] => {
+            std::slice::from_ref(script)
+        }
         words => words,
     };
     parts.extend(words.iter().map(|word| word.trim().replace('\n', "; ")));
@@ -69,6 +74,7 @@ impl Render for PipelineView {
         Table::fields()
             .field("pipeline", &self.name)
             .field("version", self.version)
+            .field_if("edition", self.spec.edition)
             .field("created", instant(self.created))
             .then(self.spec.table())
     }
@@ -102,9 +108,14 @@ pub(crate) fn run_line(run: &RunView) -> String {
 /// Returns the progress of a run in one line.
 pub(crate) fn log_line(run: &RunView) -> String {
     let stages = run.stages.iter().filter(|stage| stage.queue.is_some());
-    let stages = stages.map(|stage| match stage.counts.dead {
-        0 => format!(", {} {}", stage.name, progress(stage).1),
-        dead => format!(", {} {} ({dead} dead)", stage.name, progress(stage).1),
+    let stages = stages.map(|stage| {
+        let counts = match (stage.cached, stage.counts.dead) {
+            (0, 0) => String::new(),
+            (0, dead) => format!(" ({dead} dead)"),
+            (cached, 0) => format!(" ({cached} cached)"),
+            (cached, dead) => format!(" ({cached} cached, {dead} dead)"),
+        };
+        format!(", {} {}{counts}", stage.name, progress(stage).1)
     });
     let left = run.eta_ms.map(|eta| format!(", {} left", duration(eta)));
     let (stages, left) = (String::from_iter(stages), left.unwrap_or_default());
@@ -138,11 +149,15 @@ pub(crate) fn stage_table(run: &RunView) -> Table {
         rate if rate > 0.0 => format!("{:.1}/h", rate * 3_600.0),
         _ => "-".to_owned(),
     };
-    Table::of(&run.stages)
+    let mut columns = Table::of(&run.stages)
         .column("STAGE", |stage| &stage.name)
         .column("STATE", |stage| stage.state)
         .column(">", |stage| progress(stage).0)
-        .column(">JOBS", |stage| progress(stage).1)
+        .column(">JOBS", |stage| progress(stage).1);
+    if run.stages.iter().any(|stage| stage.cached > 0) {
+        columns = columns.column(">CACHED", |stage| stage.cached);
+    }
+    columns
         .column(">BUSY", |stage| stage.counts.leased)
         .column(">DEAD", |stage| stage.counts.dead)
         .column(">OUT", |stage| stage.items_out)
@@ -205,6 +220,14 @@ impl Render for RunView {
 fn run_fields(run: &RunView) -> Table {
     let dead = run.stages.iter().flat_map(|stage| &stage.dead_jobs);
     let dead = joined(dead, " ");
+    let params = run.params.iter().map(|(name, it)| format!("{name}={it}"));
+    let mixed = run.stages.iter().filter(|stage| stage.mixed);
+    let mixed = mixed.map(|stage| {
+        format!(
+            "{} (its jobs differ in their command, scripts, files, parameters or variables)",
+            stage.name
+        )
+    });
     let took = run
         .finished
         .map(|end| duration(end.saturating_ms_since(run.created)));
@@ -217,6 +240,8 @@ fn run_fields(run: &RunView) -> Table {
         )
         .field("state", run.state)
         .field("items", run.items)
+        .field_each("param", params)
+        .field_each("mixed stage", mixed)
         .field("created", instant(run.created))
         .field_if("took", took)
         .field_if("time left", run.eta_ms.map(duration))

@@ -2,7 +2,7 @@
 
 use super::rows::{input, payload, status};
 use super::{Paging, ROWS, Visitor, class, no_such_action, optional};
-use crate::graph::Layout;
+use crate::graph::{Layout, notes};
 use crate::machine::{Answer, Command, JobView, PipelineView, Query, RunId, RunView, StageState};
 use askama::Template;
 use axum::response::Response;
@@ -66,13 +66,14 @@ fn graph(pipeline: &PipelineView, run: Option<&RunView>) -> Html {
         }
         let Some(index) = cell.node else { continue };
         let (stage, status) = (&stages[index], run.and_then(|run| run.stages.get(index)));
+        let kind = format!("{}{}", stage.kind, stage.by.map_or("", |_| " by input"));
         let lines = match status {
             Some(it) => [
                 format!("{}, {}", it.kind, it.state),
                 format!("{} in, {} out", it.items_in.number(), it.items_out.number()),
             ],
-            None if stage.has_jobs() => [stage.kind.to_string(), "runs on workers".to_owned()],
-            None => [stage.kind.to_string(), "runs in the cluster".to_owned()],
+            None if stage.has_jobs() => [kind, "runs on workers".to_owned()],
+            None => [kind, "runs in the cluster".to_owned()],
         };
         let mut name = stage.name.to_string();
         if name.len() > NAME_CHARS_MAX {
@@ -118,6 +119,8 @@ pub(super) async fn list(
 struct Page {
     pipeline: PipelineView,
     graph: Html,
+    /// The stages that have notes, with these notes.
+    notes: Vec<(Name, String)>,
     runs: Vec<RunView>,
     next: Option<RunId>,
 }
@@ -137,9 +140,13 @@ pub(super) async fn show(
     let (runs, next) = visit.query(query).await?.runs()?;
     let graph = graph(&pipeline, None);
     let json = ["", "/runs"].map(|end| format!("/v1/pipelines/{name}{end}"));
+    let stages = pipeline.spec.stages.iter();
+    let noted = stages.map(|it| (it.name.clone(), notes(it)));
+    let notes = Vec::from_iter(noted.filter(|(_, text)| !text.is_empty()));
     let page = Page {
         pipeline,
         graph,
+        notes,
         runs,
         next,
     };
@@ -184,6 +191,7 @@ struct RunPage<'a> {
     dead: u64,
     /// The first dead jobs, each with its stage.
     errors: Vec<(&'a Name, JobView)>,
+    has_cached: bool,
     can_act: bool,
 }
 
@@ -228,6 +236,7 @@ pub(super) async fn show_run(
         unfinished: run.stages.iter().map(|it| it.counts.unfinished()).sum(),
         dead: dead(&run),
         errors,
+        has_cached: run.stages.iter().any(|it| it.cached > 0),
         can_act: !run.state.is_final() && visit.may(Role::Producer, name.as_str()),
     };
     let json = [format!("/v1/pipelines/{name}/runs/{id}")];
