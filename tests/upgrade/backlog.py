@@ -1,4 +1,4 @@
-"""Takes a backlog of 0.1.0 through a rollback and the activation of level 2, and kills all nodes while it migrates."""
+"""Takes a backlog of 0.1.0 through a rollback and an activation, and kills all nodes while it migrates."""
 
 import re
 from contextlib import ExitStack, suppress
@@ -92,11 +92,11 @@ def test(stack: ExitStack, directory: Path, old: Path, present: Path) -> None:
     print("ok: a backlog has no files of values at level 1, and returns to 0.1.0", flush=True)
 
     spawn(stack, [present, "cluster", "upgrade", "--servers", cluster.servers], directory / "upgrade.log")
-    # The first kill comes before the first snapshot of level 2, and the second one after it.
+    # The first kill comes before the first snapshot of the new level, and the second one after it.
     shares = [kill_while_migrating(cluster, present, share) for share in (0.01, 0.5)]
     assert max(shares) < 1, f"the migration has ended before a kill: {shares}"
     cluster.wait_until_ready()
-    assert cluster.level() == 2
+    assert cluster.level() == cluster.highest_level()
     until("the migration ends", lambda: all(migrated_share(node) >= 1 for node in cluster.nodes))
 
     # After another start, the payloads can come only from the files.

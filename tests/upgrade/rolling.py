@@ -15,6 +15,8 @@ from support import HERE, TIMEOUT, Server, free_address, run, send, spawn, until
 NEXT_LEVEL = {"TEST_NEXT_LEVEL": "1"}
 # The events that each client must add after each step.
 EVENTS_PER_STEP = 3
+# A request that needs level 3. No release could read it from the log.
+PUT_EDITION_2 = "PUT /v1/pipelines/new", {"edition": 2, "stages": [{"name": "a"}]}
 
 
 class Cluster:
@@ -194,9 +196,12 @@ def roll(
             load.wait_for_progress()
         assert all(cluster.level() == cluster.first_level for cluster in clusters)
         assert bool(queue.value_files()) == (queue.first_level > 1)
+        status, text = send(node.address, *PUT_EDITION_2)
+        assert status >= 400 and (quorate != present or b"quorate cluster upgrade" in text), (status, text)
         print(f"ok: {step}", flush=True)
 
     levels = [activate(cluster, old.quorate, present) for cluster in clusters]
+    node.api(*PUT_EDITION_2)
     for index in range(3):
         load.wait_for_progress()
         for cluster in clusters:
@@ -206,6 +211,7 @@ def roll(
     print(f"ok: activation of the levels {levels}; {load.finish()}", flush=True)
 
     node.api(f"POST /v1/leases/{lease['lease_id']}/complete", {"result": 1})
+    assert node.api("GET /v1/pipelines/new")["edition"] == 2
     if old.rust:
         run(old.rust / "quickstart", queue.servers)
     run(old.quorate, "cluster", "status", "--servers", queue.servers)

@@ -22,8 +22,12 @@ async fn serve(node: &Queue) -> String {
 
 /// Starts a replica with the data of version 0.1.0, which is at level 1.
 async fn at_level_1(dir: &tempfile::TempDir) -> Queue {
-    let corpus = "/../tests/corpus/0.1.0/work-queue/log";
-    for file in std::fs::read_dir(env!("CARGO_MANIFEST_DIR").to_owned() + corpus).unwrap() {
+    of_release("0.1.0", dir).await
+}
+
+async fn of_release(version: &str, dir: &tempfile::TempDir) -> Queue {
+    let corpus = format!("/../tests/corpus/{version}/work-queue/log");
+    for file in std::fs::read_dir(env!("CARGO_MANIFEST_DIR").to_owned() + &corpus).unwrap() {
         let file = file.unwrap();
         std::fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
     }
@@ -110,6 +114,52 @@ async fn a_time_limit_needs_level_2() {
     upgrade(&node).await;
     assert_eq!(set_timeouts(&remote).await, [None; 4]);
     node.shutdown().await;
+}
+
+/// Uses each feature of level 3 that a request can name, and returns the errors.
+async fn use_level_3(queue: &Queue) -> Vec<Option<Error>> {
+    let mut errors = Vec::new();
+    for yaml in [
+        "stages: [{name: a, publish: true}]",
+        "stages: [{name: a, kind: join, by: input}]",
+        "{edition: 2, stages: [{name: a, params: {crf: 23}}]}",
+    ] {
+        let spec = PipelineSpec::from_yaml(yaml).unwrap();
+        errors.push(queue.put_pipeline("new", spec).await.err());
+    }
+    let mut runs = [(); 3].map(|()| NewRun::new(vec![Item::default()]));
+    runs[0].params.insert("crf".into(), "28".into());
+    runs[1].from = Some(Name::new("a").unwrap());
+    runs[2].again = true;
+    for run in runs {
+        errors.push(queue.start_run("new", run).await.err());
+    }
+    errors.push(queue.clean_pipeline("new").await.err());
+    errors
+}
+
+/// The data of version 0.1.1 is at level 2. That of 0.1.0 skips this level, and must get its features too.
+#[tokio::test]
+async fn edition_2_needs_level_3() {
+    for version in ["0.1.1", "0.1.0"] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = of_release(version, &dir).await;
+        let remote = Queue::connect(&serve(&node).await).unwrap();
+        let remedy = "level 3; update all nodes, and then run `quorate cluster upgrade`";
+        for error in use_level_3(&remote).await {
+            let error = error.unwrap();
+            assert_eq!(error.code, Code::LevelNotActive, "{error}");
+            assert!(error.detail.contains(remedy), "{error}");
+        }
+        let first = PipelineSpec::from_yaml("{edition: 1, stages: [{name: a}]}").unwrap();
+        remote.put_pipeline("new", first).await.unwrap();
+
+        let (cluster, caller) = (node.administration().unwrap(), Principal::anonymous());
+        assert_eq!(cluster.upgrade(&caller, 3).await, Ok(3));
+        assert_eq!(use_level_3(&remote).await, vec![None; 7]);
+        assert_eq!(set_timeouts(&remote).await, [None; 4]);
+        node.shutdown().await;
+    }
 }
 
 /// Sends a value that exceeds the limit of level 1 in each kind of request, and returns the errors.

@@ -1,4 +1,4 @@
-//! The stored data of a work queue: its files with payloads, its snapshots of both machine levels, and its backups.
+//! The stored data of a work queue: its files with payloads, its snapshots of the first and the newest machine level, and its backups.
 
 use super::targets::{numbered, outcome, select};
 use quorate_core::node::backup::Backup;
