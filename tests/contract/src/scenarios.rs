@@ -319,7 +319,7 @@ scenarios! {
             settlement: Settlement::Complete(Completion {
                 result: Bytes::from_static(b"\xff\x00raw"),
                 result_is_json: false,
-                outputs: vec![blob.clone()], log: None, handover: None,
+                outputs: vec![blob.clone()], log: None, handover: None, cache: None,
             }),
         };
         assert_eq!(wire.settle_one(done).await, Ok(()));

@@ -224,19 +224,19 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn completion()(result in data(), result_is_json in any::<bool>(), outputs in blobs())
-        -> Settlement {
+    fn completion()(result in data(), result_is_json in any::<bool>(), outputs in blobs(), cache in of(pipelines::cache_note()))
+        -> Completion {
             let log = outputs.last().cloned().map(Box::new);
             let routes = outputs.iter().map(|blob| blob.uri.clone()).collect();
             let handover = Handover { drop: result_is_json, routes }.boxed();
-            Settlement::Complete(Completion { result, result_is_json, outputs, log, handover })
+            Completion { result, result_is_json, outputs, log, handover, cache }
         }
 }
 
 prop_compose! {
     fn settle()(
         lease in lease_id(), session in of(session_id()),
-        settlement in prop_oneof![completion(), failure(), Just(Settlement::Release)],
+        settlement in prop_oneof![completion().prop_map(Settlement::Complete), failure(), Just(Settlement::Release)],
     ) -> Settle {
         Settle { lease, session, settlement }
     }

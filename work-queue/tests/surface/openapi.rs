@@ -42,6 +42,7 @@ const ROUTES: &[&str] = &[
     "GET /v1/pipelines/{pipeline}",
     "PUT /v1/pipelines/{pipeline}",
     "DELETE /v1/pipelines/{pipeline}",
+    "POST /v1/pipelines/{pipeline}/clean",
     "POST /v1/pipelines/{pipeline}/runs",
     "GET /v1/pipelines/{pipeline}/runs",
     "GET /v1/pipelines/{pipeline}/runs/{run}",

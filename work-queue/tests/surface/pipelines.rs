@@ -87,3 +87,37 @@ async fn pipelines() {
         "all"
     );
 }
+
+/// Proves that the options of a run reach the cluster, and that one request removes all final runs and their jobs.
+#[tokio::test]
+async fn a_run_in_edition_2_is_repeated_and_cleaned() {
+    let container = Container::start(false).await;
+    let (http, runs) = (container.http(), "/v1/pipelines/p/runs");
+    let spec = json!({"edition": 2, "cache_max_bytes": 7, "stages": [{"name": "a", "params": {"crf": "23"}}]});
+    let stored = http.put("/v1/pipelines/p", &spec).await.ok();
+    assert_eq!(stored["edition"], 2);
+    assert_eq!(stored["cache_max_bytes"], 7);
+
+    let lease = async || {
+        let request = json!({"worker": "w"});
+        http.post("/v1/queues/p--a/leases", &request).await.ok()["leases"][0].take()
+    };
+    let mut new = json!({"key": "k", "items": [{"payload": 1}], "params": {"crf": "28"}});
+    assert_eq!(http.post(runs, &new).await.ok()["params"], new["params"]);
+    let first = lease().await;
+    assert_eq!(first["stage"]["forced"], false);
+    let [id, job] = ["lease_id", "job_id"].map(|it| first[it].as_str().unwrap());
+    http.order(&format!("/v1/leases/{id}/complete")).await.ok();
+    assert_eq!(http.post(runs, &new).await.status, 200);
+    new["again"] = json!(true);
+    new["from"] = json!("a");
+    let second = http.post(runs, &new).await.ok();
+    assert_eq!(lease().await["stage"]["forced"], true);
+
+    let key = [JSON, ("idempotency-key", "k")];
+    let cleaned = http.send("POST", "/v1/pipelines/p/clean", &key, "{}".into());
+    assert_eq!(cleaned.await.status, 204);
+    assert_eq!(http.get(runs).await.ok()["items"][0]["id"], second["id"]);
+    assert_eq!(http.get(&format!("/v1/jobs/{job}")).await.status, 404);
+    assert_eq!(http.order("/v1/pipelines/none/clean").await.status, 404);
+}

@@ -6,6 +6,7 @@
 mod dashboard;
 mod dashboard_jobs;
 mod file;
+mod pipelines;
 mod table;
 mod teams;
 
@@ -317,7 +318,7 @@ fn methods() -> impl Iterator<Item = (String, &'static prost_types::MethodDescri
 /// except for the keep time of files, which a request must state.
 fn encode(name: &str, fields: &Value) -> Vec<u8> {
     const NESTED: &str =
-        "begin hello job jobs redrive release schedule settings settle spec stages subject";
+        "begin hello job jobs key redrive release schedule settings settle spec stages subject";
     let (package, name) = name[1..].rsplit_once('.').unwrap();
     let file = DESCRIPTORS
         .file

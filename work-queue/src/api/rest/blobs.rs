@@ -76,13 +76,20 @@ impl BlobStore {
         }
     }
 
-    /// Replaces the URLs of this store among the inputs of a command by names.
+    /// Replaces the URLs of this store among the inputs and the declared files of a command by names.
     pub(super) fn accept_inputs(&self, command: &mut Command) {
         for job in command.new_jobs_mut() {
             self.blobs.make_relative(&mut job.inputs);
         }
         for item in command.new_items_mut() {
             self.blobs.make_relative(&mut item.inputs);
+        }
+        if let Command::PutPipeline { spec, .. } = command {
+            for stage in &mut spec.stages {
+                for file in stage.stored_files.values_mut() {
+                    self.blobs.make_relative(std::slice::from_mut(file));
+                }
+            }
         }
     }
 

@@ -140,6 +140,12 @@ bodies! {
         #[schema(max_items = 1000)] items: Vec<ItemIn>,
         /// Whether more items follow in other requests.
         #[serde(default)] open: bool,
+        /// Overrides parameters, in each stage that declares them. Needs machine level 3.
+        #[serde(default)] params: BTreeMap<String, String>,
+        /// This stage and the later ones take no results from the cache. Needs machine level 3.
+        from: Option<Name>,
+        /// Whether a completed run with the same key gives it to a new run, instead of being returned. Needs machine level 3.
+        #[serde(default)] again: bool,
     }
 
     /// More input for an open run.
@@ -377,7 +383,7 @@ settlements! {
             (json, base64) => read_bytes("result", json, base64)?,
         };
         let handover = Handover { drop: value.drop, routes: value.routes }.boxed();
-        Settlement::Complete(Completion { result, result_is_json, outputs: value.outputs, log: value.log.map(Box::new), handover })
+        Settlement::Complete(Completion { result, result_is_json, outputs: value.outputs, log: value.log.map(Box::new), handover, cache: None })
     };
 
     /// Records a failed attempt.

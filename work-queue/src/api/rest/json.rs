@@ -360,6 +360,12 @@ shows! {
         retention_ms: Option<u64> = view.spec.retention_ms,
         /// Whether a completed run frees the files that only passed from one stage to another.
         free_intermediate_files: bool = view.spec.free_intermediate_files,
+        /// Selects the defaults. Edition 2 caches results and keeps directories.
+        edition: u32 = view.spec.edition.unwrap_or(1),
+        /// In edition 2: how long a cached result is stored after its last use.
+        cache_retention_ms: Option<u64> = view.spec.cache_retention_ms,
+        /// In edition 2: the size to which the cache shrinks after each run.
+        cache_max_bytes: Option<u64> = view.spec.cache_max_bytes,
         /// When this version was stored.
         created_at: Instant = Instant(view.created),
     }
@@ -376,6 +382,8 @@ shows! {
         items: u32,
         /// Whether more items can follow.
         open: bool,
+        /// The parameters that it overrides.
+        params: BTreeMap<String, String>,
         stages: Vec<StageView>,
         created_at: Instant = Instant(run.created),
         finished_at: Option<Instant> = run.finished.map(Instant),

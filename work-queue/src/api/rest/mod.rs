@@ -92,7 +92,8 @@ fn openapi() -> OpenApi {
             body.content
                 .extend(others.map(|other| (other.to_owned(), json.clone())));
         }
-        if let Some(delete) = &mut item.delete {
+        let clean = item.post.as_mut().filter(|_| path.ends_with("/clean"));
+        if let Some(delete) = item.delete.as_mut().or(clean) {
             let empty = ResponseBuilder::new().description("Deleted").build();
             let responses = &mut delete.responses.responses;
             responses.insert("204".to_owned(), empty.into());

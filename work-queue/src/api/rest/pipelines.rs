@@ -67,6 +67,9 @@ impl StartRun {
         let run = Box::new(NewRun {
             key: self.key.map(Arc::from),
             open: self.open,
+            params: self.params,
+            from: self.from,
+            again: self.again,
             ..NewRun::new(items(self.items)?)
         });
         Ok(Command::StartRun { pipeline, run })

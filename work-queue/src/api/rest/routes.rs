@@ -251,6 +251,14 @@ routes! {
             call.execute(Command::DeletePipeline { pipeline }).await?.done()?;
             Ok(JsonResponse(StatusCode::NO_CONTENT, ()))
         };
+        /// Removes the cached results of a pipeline, its final runs, and their jobs. Unfinished runs continue.
+        ///
+        /// The cleanup of the blob store deletes their files after the keep time. A repeated request cleans the pipeline again, even
+        /// with the same `Idempotency-Key`. Needs machine level 3.
+        post "/v1/pipelines/{pipeline}/clean" clean_pipeline (pipeline: Name) -> 204 (): |call| {
+            call.api.clean_pipeline(&call.caller, pipeline).await?;
+            Ok(JsonResponse(StatusCode::NO_CONTENT, ()))
+        };
         /// Starts a run. Returns 201, or 200 with the existing run that has the same key.
         post "/v1/pipelines/{pipeline}/runs" start_run (pipeline: Name) {body: Json<StartRun>} -> 201 200 Run: |call| {
             let (run, existing) = call.execute(body.into_command(pipeline.clone())?).await?.run()?;
@@ -281,7 +289,7 @@ routes! {
             let resume = Command::ResumeRun { pipeline: pipeline.clone(), run, from: body.from, key: body.key };
             call.change(resume, Query::run(pipeline, run), Answer::run).await
         };
-        /// Lists the items that have left the last stages of a run, by stage and in order.
+        /// Lists the items that have left the last stages of a run or those that publish them, by stage and in order.
         get "/v1/pipelines/{pipeline}/runs/{run}/results" run_results (pipeline: Name, run: RunId) [page: PageQuery] -> 200 Page<RunItem>: |call|
             call.show(Query::RunResults { pipeline, run, from: page_start(page.page_token)?, limit: page.page_size }, Answer::items).await;
         /// Lists the items that a job of a join or reduce stage combines, in order.
