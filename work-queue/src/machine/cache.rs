@@ -4,7 +4,8 @@
 //! holder of a live lease can add one, and only for the pipeline and the queue of its job. Its references count like those of a job,
 //! so the cleanup keeps its files (P26). The copy of an input has an entry too, so that the next run need not upload it again.
 //!
-//! The limit on the size applies after a run. During one, it would evict each entry just before its job asks for it.
+//! The limit on the size applies when a run ends. If each completion applied it, a large run would evict each entry just before
+//! its job asks for it.
 
 use super::blobs::Folder;
 use super::outcome::CompletionRow;
@@ -15,10 +16,10 @@ use super::types::{
     Answer, Blob, CacheAction, CacheKey, CacheLookup, CacheNote, Command, Completion, Item, JobId,
     PipelineSpec, Reply, RunId, Settlement, blobs_bytes,
 };
-use quorate_core::hash;
 use quorate_core::table::Table;
 use quorate_core::types::{LogTime, Name};
 use quorate_core::value::Value;
+use quorate_core::{codec, hash};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -101,9 +102,8 @@ impl Entry {
         (ENTRY_MEMORY + texts + values + PAIR_MEMORY * self.blobs().count()) as u64 - self.stored()
     }
 
-    fn digest(&self, EntryKey { key, .. }: &EntryKey) -> u64 {
-        let texts = [key.item.as_bytes(), key.recipe.as_bytes()];
-        texts.into_iter().fold(self.expires.0, hash::fold_bytes)
+    fn digest(&self, key: &EntryKey) -> u64 {
+        hash::fold_bytes(self.expires.0, &codec::encode(key))
     }
 
     fn rank(&self, key: &EntryKey) -> (bool, LogTime, EntryKey) {

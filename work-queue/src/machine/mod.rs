@@ -116,6 +116,13 @@ impl StateMachine for QueueStateMachine {
         level
     }
 
+    fn query_level(query: &Query) -> u16 {
+        match query {
+            Query::CacheEntry { .. } => limits::CACHE_LEVEL,
+            _ => 1,
+        }
+    }
+
     #[cfg(any(feature = "postgres-log", feature = "server"))]
     fn command_of_row(row: &quorate_core::machine::InboxRow, level: u16) -> Result<Command, Error> {
         crate::json::row::command_of_row(row, level)
