@@ -3,8 +3,8 @@
 use crate::library::both;
 use futures::TryStreamExt as _;
 use quorate_work_queue::{
-    BlobSettings, Blobs, Code, Context, Dead, Error, Item, Job, NewRun, PipelineSpec, Queue, Run,
-    RunState, Settings, Worker, WorkerHandle,
+    BlobSettings, Blobs, Code, Context, Dead, Emitter, Error, Item, Job, NewRun, Pipeline,
+    PipelineSpec, Queue, Run, RunState, Settings, Worker, WorkerHandle,
 };
 use std::time::Duration;
 
@@ -110,6 +110,42 @@ async fn a_run_is_held_by_a_dead_job_and_then_combines_all_items_in_order() {
         results(&queue, &run).await
     });
     assert_eq!(texts.await, ["ONE TWO THREE BAD WORD AND THE LAST LINE"]);
+}
+
+#[tokio::test]
+async fn a_dead_job_holds_only_the_join_of_its_own_input() {
+    let pipeline = Pipeline::builder::<String>("lines")
+        .flat_map("split", |line, mut words: Emitter<String>| async move {
+            words
+                .emit_all(line.split_whitespace().map(str::to_owned))
+                .await
+        })
+        .map("upper", |word, context| async move {
+            match &*word {
+                "bad" if context.job().attempt == 1 => Err(Dead::new("bad")),
+                word => Ok(word.to_uppercase()),
+            }
+        })
+        .join_by_input("concat", |words, _| async move {
+            Ok::<_, Error>(Vec::from_iter(words.into_iter().map(|it| it.payload)).join(" "))
+        })
+        .build()
+        .unwrap();
+    let texts = both(async |queue| {
+        pipeline.apply(&queue).await.unwrap();
+        let _workers = pipeline.spawn(&queue, 4).unwrap();
+        let lines = ["a bad word", "", "the last line"].map(str::to_owned);
+        let run = pipeline.start(&queue, None, lines).await.unwrap();
+        let mut view = run.view().await.unwrap();
+        while view.stages[1].dead_jobs.is_empty() || view.stages[2].items_out == 0 {
+            view = run.next_change(&view, Duration::MAX).await.unwrap();
+        }
+        assert_eq!(results(&queue, &run).await, ["THE LAST LINE"]);
+        run.retry().await.unwrap();
+        run.wait().await.unwrap();
+        results(&queue, &run).await
+    });
+    assert_eq!(texts.await, ["A BAD WORD", "THE LAST LINE"]);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use super::Pipeline;
 use super::context::{Emitter, StageContext, StageFn, StageItem, stage_fn};
 use super::dispatch::handover_to;
-use crate::machine::{PipelineSpec, Stage, StageKind};
+use crate::machine::{JoinBy, PipelineSpec, Stage, StageKind};
 use crate::worker::{IntoJobError, JobError};
 use quorate_core::error::Error;
 use quorate_core::lock;
@@ -282,6 +282,21 @@ impl<I, T: DeserializeOwned + Send + 'static> Flow<I, T> {
         W: Future<Output = Result<R, E>> + Send,
     {
         self.add(name, StageKind::Join, Some(combiner(work)))
+    }
+
+    /// Adds a join with one job for each input of a run. The job receives the items of that input in order, as soon as all of them
+    /// are there, and has the labels that they share. An input of which no item arrives has no job.
+    ///
+    /// It cannot follow [`Flow::join`] or [`Flow::reduce`], and needs machine level 3.
+    pub fn join_by_input<R, E, F, W>(&self, name: &str, work: F) -> Flow<I, R>
+    where
+        R: Serialize + 'static,
+        E: IntoJobError,
+        F: Fn(Vec<StageItem<T>>, StageContext) -> W + Send + Sync + 'static,
+        W: Future<Output = Result<R, E>> + Send,
+    {
+        let flow = self.join(name, work);
+        flow.configure(|stage| stage.by = Some(JoinBy::Input))
     }
 
     /// Adds a stage that combines groups of up to `group` adjacent items until one item is left. The closure must be associative,
