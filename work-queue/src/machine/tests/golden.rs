@@ -2,13 +2,11 @@
 //! snapshots. A version that encodes or decodes them differently fails here. It must add a new variant or record
 //! instead.
 //!
-//! `BLESS=1` rewrites the fixture. Any change of existing lines is a change of the format.
+//! `BLESS=1` rewrites the fixtures of the selected tests. Any change of existing lines is a change of the format.
 
 use super::*;
 use serde::Serialize;
 use std::fmt::Write as _;
-
-const FIXTURE: &str = include_str!("golden.txt");
 
 fn line<T: Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug>(
     out: &mut String,
@@ -330,6 +328,7 @@ fn pipeline_commands() -> Vec<(&'static str, Command)> {
         fingerprint: None,
         key_window_ms: Some(9),
         traceparent: Some(text("t")),
+        ..NewRun::default()
     };
     let handover = Handover {
         drop: true,
@@ -555,7 +554,73 @@ fn commands_replies_and_snapshots_have_the_encoding_of_the_first_release() {
     for (title, reply) in replies() {
         line(&mut out, &format!("reply {title}"), &reply);
     }
-    let mut rig = inhabited();
+    compare("golden.txt", out, inhabited());
+}
+
+#[test]
+fn the_additions_of_level_3_keep_their_encoding() {
+    let (mut out, mut rig) = (String::new(), Rig::new());
+    let mut spec = edition::spec(serde_json::json!([
+        {"name": "a", "queue": "q", "shell": "s", "publish": true, "cache": true, "params": {"n": "1"},
+            "files": ["f"], "stored_files": {"f": cache::file(1)}},
+        {"name": "b", "kind": "join", "by": "input", "from": ["a"]},
+    ]));
+    (spec.cache_retention_ms, spec.cache_max_bytes) = (Some(10_000), Some(300));
+    let new = NewRun {
+        params: [("n".into(), "2".into())].into(),
+        from: Some(name("a")),
+        again: true,
+        ..NewRun::new(vec![cache::input(2); 3])
+    };
+    let put = Command::PutPipeline {
+        pipeline: name("p"),
+        spec: spec.into(),
+    };
+    let start = Command::StartRun {
+        pipeline: name("p"),
+        run: new.into(),
+    };
+    for (title, command) in [("command put_pipeline", put), ("command start_run", start)] {
+        line(&mut out, title, &command);
+        rig.run(command).unwrap();
+    }
+    for (action, key) in [
+        (CacheAction::Store, 0),
+        (CacheAction::Reuse, 0),
+        (CacheAction::Bypass, 1),
+    ] {
+        let (lease, done) = (rig.lease_one(), cache::completion(action, key, 3));
+        line(&mut out, "lease", &lease);
+        line(&mut out, "completion", &done);
+        rig.settle(lease.id, Settlement::Complete(done)).unwrap();
+    }
+    line(
+        &mut out,
+        "command clean_pipeline",
+        &Command::CleanPipeline {
+            pipeline: name("p"),
+        },
+    );
+    line(
+        &mut out,
+        "command evict_cache",
+        &Command::EvictCache { max: 300 },
+    );
+    let runs = Query::Runs {
+        pipeline: name("p"),
+        after: None,
+        limit: 1,
+    };
+    for query in [cache::lookup(0), cache::lookup(1), runs] {
+        hex(&mut out, "query", &quorate_core::codec::encode(&query));
+        line(&mut out, "answer", &rig.ask(query).unwrap());
+    }
+    compare("golden_level_3.txt", out, rig);
+}
+
+/// Compares these lines and a snapshot of the rig with a fixture.
+fn compare(file: &str, mut out: String, mut rig: Rig) {
+    let path = format!("{}/src/machine/tests/{file}", env!("CARGO_MANIFEST_DIR"));
     rig.machine.snapshot_begin();
     let mut slices = Vec::new();
     while let Some(slice) = rig.machine.snapshot_slice(1) {
@@ -563,22 +628,22 @@ fn commands_replies_and_snapshots_have_the_encoding_of_the_first_release() {
         slices.push(slice);
     }
     if std::env::var_os("BLESS").is_some() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/machine/tests/golden.txt");
         std::fs::write(path, &out).unwrap();
         return;
     }
-    for (written, kept) in out.lines().zip(FIXTURE.lines()) {
+    let fixture = std::fs::read_to_string(path).unwrap();
+    for (written, kept) in out.lines().zip(fixture.lines()) {
         assert_eq!(written, kept, "the format changed");
     }
-    assert_eq!(out.lines().count(), FIXTURE.lines().count());
-    // The output of the first release can still be decoded.
+    assert_eq!(out.lines().count(), fixture.lines().count());
+    // The recorded snapshot can still be decoded.
     let bytes = |line: &str| -> Vec<u8> {
         let hex = line.rsplit(' ').next().unwrap().as_bytes();
         hex.chunks(2)
             .map(|two| u8::from_str_radix(std::str::from_utf8(two).unwrap(), 16).unwrap())
             .collect()
     };
-    let kept: Vec<_> = FIXTURE
+    let kept: Vec<_> = fixture
         .lines()
         .filter(|line| line.starts_with("snapshot"))
         .map(bytes)

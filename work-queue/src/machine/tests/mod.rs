@@ -7,7 +7,9 @@
 
 mod batches;
 mod blobs;
+mod cache;
 mod control;
+mod edition;
 mod events;
 mod golden;
 mod handovers;

@@ -26,7 +26,7 @@ pub(super) fn spec(stages: Value) -> PipelineSpec {
     PipelineSpec::new(serde_json::from_value(stages).unwrap())
 }
 
-fn items(texts: &str) -> Vec<Item> {
+pub(super) fn items(texts: &str) -> Vec<Item> {
     texts
         .split_whitespace()
         .map(|text| item(text, &[]))
@@ -95,7 +95,7 @@ impl Rig {
         }
     }
 
-    fn configure_queue(&mut self, queue: &str, settings: Value) {
+    pub(super) fn configure_queue(&mut self, queue: &str, settings: Value) {
         let (queue, settings) = (name(queue), serde_json::from_value(settings).unwrap());
         self.run(Command::Configure { queue, settings }).unwrap();
     }
@@ -539,7 +539,7 @@ fn a_run_shows_its_rate_and_its_remaining_time_and_wakes_waiting_queries() {
     assert_eq!((view.stages[0].per_second, view.eta_ms), (0.5, Some(6_000)));
 }
 
-fn resume(rig: &mut Rig, run: RunId, from: Option<&str>) -> Result<Reply, Error> {
+pub(super) fn resume(rig: &mut Rig, run: RunId, from: Option<&str>) -> Result<Reply, Error> {
     rig.run(Command::ResumeRun {
         pipeline: name(PIPELINE),
         run,

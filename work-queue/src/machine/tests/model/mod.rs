@@ -2,6 +2,7 @@
 //! dependencies, schedules, and snapshots that are restored midway. Guards P5 to P8 and P15 to P23 for the machine: it must do
 //! only what the model allows.
 
+mod cache;
 mod naive;
 mod pair;
 mod pipelines;
@@ -68,6 +69,9 @@ fn each_planted_bug_of_the_machine_is_found() {
         match bug {
             Bug::ExpiryTooEarly => {}
             Bug::CheckpointGoesBack => assert_detected(bug, &with_checkpoints, check),
+            Bug::InputJoinedEarly => {
+                assert_detected(bug, &pipelines::case_of_level_3(), pipelines::check);
+            }
             _ if of_pipelines.contains(bug) => {
                 assert_detected(bug, &pipelines::case(), pipelines::check);
             }

@@ -7,6 +7,7 @@ use super::super::pipelines::{PIPELINE, item, text_of};
 use super::super::*;
 use proptest::prelude::*;
 use quorate_core::hash;
+use quorate_core::types::number_of;
 use std::collections::BTreeMap;
 
 /// The path of an item, its text, and the value of its label `k`.
@@ -34,7 +35,24 @@ pub(super) enum Step {
 
 pub(super) type Case = (PipelineSpec, usize, Vec<Step>);
 
+/// The kind of a stage, a choice between its two forms, and one or two earlier stages as sources.
+type Choice = (usize, bool, [u8; 2]);
+
+fn choices() -> impl Strategy<Value = Vec<Choice>> {
+    prop::collection::vec((0..10_usize, any::<bool>(), any::<[u8; 2]>()), 1..7)
+}
+
 pub(super) fn case() -> impl Strategy<Value = Case> {
+    case_of(choices().prop_map(|stages| spec(&stages, &[])))
+}
+
+/// Adds several roots, joins by input, and stages that publish their items.
+pub(super) fn case_of_level_3() -> impl Strategy<Value = Case> {
+    let stages = (choices(), any::<[u8; 6]>());
+    case_of(stages.prop_map(|(stages, features)| spec(&stages, &features)))
+}
+
+fn case_of(specs: impl Strategy<Value = PipelineSpec>) -> impl Strategy<Value = Case> {
     let lease = || 0..4_usize;
     let step = prop_oneof![
         20 => (0..5_usize).prop_map(Step::Feed),
@@ -49,13 +67,18 @@ pub(super) fn case() -> impl Strategy<Value = Case> {
         1 => Just(Step::Cancel),
         5 => Just(Step::Restore),
     ];
-    let stages = prop::collection::vec((0..10_usize, any::<bool>(), any::<[u8; 2]>()), 1..7);
     let steps = prop::collection::vec(step, 0..100);
-    (stages.prop_map(|stages| spec(&stages)), 0..6_usize, steps)
+    (specs, 0..6_usize, steps)
 }
 
-/// Returns a valid pipeline. Each stage has a kind, a choice between its two forms, and one or two earlier stages as sources.
-fn spec(choices: &[(usize, bool, [u8; 2])]) -> PipelineSpec {
+/// Whether the items of the stage `earlier` can reach another stage.
+fn precedes(spec: &PipelineSpec, earlier: usize, stage: usize) -> bool {
+    spec.sources(stage)
+        .any(|it| it == earlier || precedes(spec, earlier, it))
+}
+
+/// Returns a valid pipeline. `features` selects those of machine level 3 for each stage, or is empty.
+fn spec(choices: &[Choice], features: &[u8]) -> PipelineSpec {
     use StageKind::*;
     let stage_name = |index: usize| name(&format!("s{index}"));
     let mut spec = PipelineSpec::default();
@@ -70,6 +93,20 @@ fn spec(choices: &[(usize, bool, [u8; 2])]) -> PipelineSpec {
         stage.from = sources.map(stage_name).collect();
         stage.from.dedup();
         spec.stages.push(stage);
+    }
+    for (index, feature) in features.iter().enumerate().take(choices.len()) {
+        spec.edition = Some(2);
+        if feature % 5 == 1 {
+            spec.stages[index].from.clear();
+        }
+        let mut earlier = (0..index).filter(|it| precedes(&spec, *it, index));
+        let is_combined =
+            earlier.any(|it| spec.stages[it].kind.combines() && spec.stages[it].by.is_none());
+        let stage = &mut spec.stages[index];
+        stage.publish = feature % 3 == 1;
+        if usize::from(feature % 7) <= index && !is_combined {
+            (stage.kind, stage.by) = (Join, Some(JoinBy::Input));
+        }
     }
     for (index, (_, is_inline, _)) in choices.iter().enumerate() {
         let next = Vec::from_iter(spec.consumers(index).map(|(next, _)| stage_name(next)));
@@ -125,6 +162,19 @@ fn to_entry(view: &ItemView) -> Entry {
     (view.path.clone(), text_of(&view.item.payload), label)
 }
 
+/// Divides sorted items by their input.
+fn by_input(items: &[Entry]) -> impl Iterator<Item = &[Entry]> {
+    items.chunk_by(|one, other| one.0[0] == other.0[0])
+}
+
+/// Returns the unit of work of a join by input.
+fn joined(items: &[Entry]) -> Entry {
+    let (path, _, label) = &items[0];
+    let is_shared = items.iter().all(|it| it.2 == *label);
+    let text = String::from_iter(items.iter().map(|it| &*it.1));
+    (vec![path[0]], text, label.clone().filter(|_| is_shared))
+}
+
 /// The model. Returns the items that each stage receives and passes on, in order. `skipped` has the number of items that each
 /// skipped job had emitted.
 fn model(
@@ -134,7 +184,11 @@ fn model(
 ) -> Vec<[Vec<Entry>; 2]> {
     let mut stages = Vec::<[Vec<Entry>; 2]>::new();
     for (index, stage) in spec.stages.iter().enumerate() {
-        let mut received = if index == 0 { input(count) } else { Vec::new() };
+        let mut received = if stage.from.is_empty() {
+            input(count)
+        } else {
+            Vec::new()
+        };
         for (position, from) in (0..).zip(&stage.from) {
             let source = spec.stages.iter().position(|it| it.name == *from).unwrap();
             for (mut path, text, label) in stages[source][1].clone() {
@@ -155,6 +209,7 @@ fn model(
         received.sort();
         let all = String::from_iter(received.iter().map(|entry| &*entry.1));
         let units = match stage.kind {
+            StageKind::Join if stage.by.is_some() => by_input(&received).map(joined).collect(),
             StageKind::Join => vec![(Vec::new(), all.clone(), None)],
             _ => received.clone(),
         };
@@ -266,6 +321,8 @@ impl Driver {
                 if let Some((lease, _, stage)) = self.nth(back)
                     && stage.kind != StageKind::Reduce
                     && self.rig.run(Command::SkipChild { job: lease.job }).is_ok()
+                    // A job that was skipped before its stage was repeated can be skipped again, without an effect.
+                    && self.jobs.get(&self.place(&lease)).is_some_and(|it| it.0 == lease.job)
                 {
                     let emitted = self.rig.view(lease.job).stage.unwrap().emitted;
                     self.skipped.insert(self.place(&lease), emitted as usize);
@@ -275,6 +332,31 @@ impl Driver {
             Step::Resume(from) => self.resume(from),
             Step::Cancel => drop(self.rig.run(Command::CancelRun { pipeline, run })),
             Step::Restore => self.restore(),
+        }
+        self.check_joins();
+    }
+
+    /// Checks that a join by input has one job for each input whose items have all arrived, and none for the others.
+    fn check_joins(&self) {
+        let (spec, machine) = (&self.spec, &self.rig.machine);
+        let run = machine.pipelines.run(self.run);
+        if run.is_cancelled || spec.stages.iter().all(|it| it.by.is_none()) {
+            return;
+        }
+        let model = model(spec, run.fed as usize, &self.skipped);
+        for join in (0..spec.stages.len()).filter(|it| spec.stages[*it].by.is_some()) {
+            let mut expected = Vec::from_iter(by_input(&model[join][0]).map(|it| it[0].0[0]));
+            let mut found = Vec::new();
+            for (id, job) in machine.jobs.iter() {
+                let Some(link) = job.stage() else { continue };
+                if link.stage == join && number_of(id.0) > run.stages[join].repeated {
+                    found.push(link.path[0]);
+                } else if job.run_key(id).is_some() && precedes(spec, link.stage, join) {
+                    expected.retain(|input| *input != link.path[0]);
+                }
+            }
+            found.sort_unstable();
+            assert_eq!(found, expected, "the inputs with a job in stage {join}");
         }
     }
 
@@ -300,9 +382,9 @@ impl Driver {
             Ok(_) => assert!(after.get(from).is_none_or(|it| it.counts.completed == 0)),
             Err(error) if error.code == Code::AlreadySettled => {}
             Err(error) => {
-                let first = &self.spec.stages[0];
+                let mut roots = self.spec.stages.iter().filter(|it| it.from.is_empty());
                 assert!(
-                    first.kind == StageKind::Reduce || !first.has_jobs(),
+                    roots.any(|it| it.kind == StageKind::Reduce || !it.has_jobs()),
                     "{error}"
                 );
             }
@@ -394,6 +476,7 @@ impl Driver {
             (&new.jobs, &new.keys, &new.by_pipeline),
             (&old.jobs, &old.keys, &old.by_pipeline)
         );
+        assert_eq!(new.by_input, old.by_input);
         self.rig.machine = copy;
     }
 
@@ -422,6 +505,9 @@ impl Driver {
             let jobs = self.jobs.iter().filter(|(place, _)| place.0 == index);
             let jobs = Vec::from_iter(jobs.map(|(_, (_, items))| items.clone()));
             let expected = match stage.kind {
+                StageKind::Join if self.spec.stages[index].by.is_some() => {
+                    by_input(received).map(<[Entry]>::to_vec).collect()
+                }
                 StageKind::Join => vec![received.clone()],
                 kind if kind == StageKind::Reduce || stage.queue.is_none() => Vec::new(),
                 _ => received.iter().map(|entry| vec![entry.clone()]).collect(),
@@ -439,7 +525,8 @@ impl Driver {
             if is_whole {
                 let is_last = self.spec.consumers(index).next().is_none();
                 assert_eq!(jobs, expected);
-                assert_eq!(own, if is_last { &passed[..] } else { &[] });
+                let has_results = is_last || self.spec.stages[index].publish;
+                assert_eq!(own, if has_results { &passed[..] } else { &[] });
                 let counts = [stage.items_in, stage.items_out];
                 assert_eq!(counts, [received.len() as u64, passed.len() as u64]);
             }
@@ -500,6 +587,11 @@ proptest! {
 
     #[test]
     fn a_run_has_the_items_of_the_naive_model(case in case()) {
+        check(case);
+    }
+
+    #[test]
+    fn a_run_of_level_3_has_the_items_of_the_naive_model(case in case_of_level_3()) {
         check(case);
     }
 }

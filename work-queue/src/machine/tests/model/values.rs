@@ -3,8 +3,8 @@
 
 use super::super::*;
 use super::pair::Pair;
-use super::pipelines;
 use super::steps::{Step, step};
+use super::{cache, pipelines};
 use proptest::prelude::*;
 use quorate_core::value::slice::{MACHINE, SliceId, Tracking};
 use quorate_core::value::{Block, Piece, Ranges, Recent, Unreadable, ValueSource};
@@ -132,6 +132,7 @@ impl Stored {
             .chain(of_jobs)
             .chain(of_batches)
             .chain(of_runs)
+            .chain(cache::lookups())
         {
             let mut answer = self.rig.ask(query.clone());
             if let Ok(answer) = &mut answer {
@@ -147,7 +148,7 @@ impl Stored {
     }
 
     /// Checks the size of the stored values, and that the migration leaves none in a row.
-    fn check_rows(&self) {
+    fn check_rows(&self, plain: &Rig) {
         let machine = &self.rig.machine;
         let of_jobs = machine.jobs.iter().flat_map(|(_, job)| {
             let others = job.execution.iter().flat_map(|it| it.values());
@@ -158,7 +159,12 @@ impl Stored {
         let (stored, total) = all.fold((0, 0), |sum, it| {
             (sum.0 + it.stored_len(), sum.1 + it.len())
         });
-        assert_eq!(machine.stored_bytes(), stored as u64);
+        let lookups = cache::lookups().filter(|_| !machine.cache.rows.is_empty());
+        let entries = lookups.filter_map(|it| plain.ask(it).unwrap().cache_entry().unwrap().entry);
+        let cached: usize = entries
+            .map(|it| it.result.len() + it.cache.unwrap().items.len())
+            .sum();
+        assert_eq!(machine.stored_bytes(), (stored + cached) as u64);
         if machine.values.is_active() && !machine.is_migrating() {
             assert_eq!(stored, total);
         }
@@ -193,7 +199,7 @@ fn replay(recorded: Rig, activation: usize, every: usize) {
         let events = [&mut stored.rig, &mut plain].map(|it| std::mem::take(&mut it.events));
         assert_eq!(events[0], events[1]);
         assert_eq!(stored.rig.machine.digest(2), plain.machine.digest(2));
-        stored.check_rows();
+        stored.check_rows(&plain);
         if index % every == 0 {
             let copy = stored.snapshot();
             assert_eq!(copy.header, stored.rig.machine.header);
@@ -261,9 +267,16 @@ proptest! {
 
     #[test]
     fn pipelines_with_stored_values_respond_as_before(
-        case in pipelines::case(), activation in 0..80_usize, every in 1..10_usize,
+        case in prop_oneof![pipelines::case(), pipelines::case_of_level_3()], activation in 0..80_usize, every in 1..10_usize,
     ) {
         let rig = Rig { log: Some(Vec::new()), ..Rig::new() };
         replay(pipelines::check_on(rig, case), activation, every);
+    }
+
+    #[test]
+    fn a_cache_with_stored_values_responds_as_before(steps in cache::steps(), every in 5..20_usize) {
+        let rig = Rig { log: Some(Vec::new()), ..Rig::new() };
+        // Values are active before the level of the cache.
+        replay(cache::check_on(rig, &steps), 0, every);
     }
 }
