@@ -20,7 +20,7 @@ export INPUT
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --target-dir "$(TARGET)" --no-default-features -p transcode
 RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
+.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-snakemake bench-postgres lint features package deny clean
 
 include tests/steps.mk tests/soak.mk
 
@@ -176,6 +176,12 @@ bench-python: ## compare the Python package with Celery and Dramatiq; needs redi
 	tools/install-venv.sh $(TARGET)/bench-python clients/python/bench/requirements.txt
 	PYTHONPATH=$(CURDIR)/clients/python/src $(TARGET)/bench-python/bin/python clients/python/bench/compare.py \
 	    $(or $(BINARIES),$(TARGET)/release)/quorate --dir $(TARGET)
+
+bench-snakemake: ## compare a pipeline run without changes over 2,000 files with Snakemake; BINARIES=DIR uses an existing program
+	$(if $(BINARIES),,$(CARGO) build --release -p quorate)
+	tools/install-venv.sh $(TARGET)/bench-snakemake tests/pipelines/requirements.txt
+	PYTHONPATH=tests/upgrade tests/pipelines/bench.py $(or $(BINARIES),$(TARGET)/release)/quorate \
+	    $(TARGET)/bench-snakemake/bin/snakemake --dir $(TARGET)
 
 bench-postgres: ## compare the work queue on a private PostgreSQL with a job table, and kill its owner; BINARIES=DIR uses existing programs
 	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-bench)

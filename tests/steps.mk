@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -114,6 +114,20 @@ test-chaos: test-build-all
 
 test-fuzz: test-build-all
 	$(BIN)/fuzz --seconds 0
+
+test-pipelines: test-build-all
+	$(call NEEDS,python3)
+	export PYTHONPATH=tests/upgrade
+	tests/pipelines/counts.py $(BIN)/quorate
+	tests/pipelines/sequences.py $(BIN)/quorate
+
+test-pipelines-long: test-build-all
+	$(call NEEDS,python3)
+	export PYTHONPATH=tests/upgrade
+	tests/pipelines/counts.py $(BIN)/quorate --films 200
+	tests/pipelines/sequences.py $(BIN)/quorate --seed 100 --seeds 5 --steps 20
+	tests/pipelines/counts.py $(BIN)/quorate --modes bucket --films 10
+	tests/pipelines/sequences.py $(BIN)/quorate --modes bucket --seed 200 --steps 20
 
 test-python: test-build-all
 	tools/check-python-package.sh $(BIN)/quorate $(abspath $(TARGET))/python
