@@ -211,7 +211,7 @@ impl Workload for Disks {
     const REPLAY: &'static str = "--pattern disks ";
     const HAS_BAD_DISKS: bool = true;
 
-    fn actors() -> Vec<Client> {
+    fn actors(_: u64) -> Vec<Client> {
         let others = [
             Role::Producer(BULK),
             Role::Producer(KEPT),

@@ -2,7 +2,7 @@
 //! administrator, a client with a pipeline, a reader, and a ledger that checks the promises.
 
 use super::actors::{
-    self, Actor, Batcher, Janitor, Marked, Marker, Producer, Reader, Tenant, Worker,
+    self, Actor, Batcher, Janitor, Marked, Marker, Pipeliner, Producer, Reader, Tenant, Worker,
 };
 use super::actors::{admin, pipeliner, planner, tenant};
 use super::audit::Audit;
@@ -30,7 +30,7 @@ impl Workload for Queue {
 
     const REPLAY: &'static str = "";
 
-    fn actors() -> Vec<Actor> {
+    fn actors(seed: u64) -> Vec<Actor> {
         let mut actors = Vec::new();
         for number in 0..2 {
             actors.push(Actor::Producer(Producer::new(number + 1)));
@@ -43,7 +43,7 @@ impl Workload for Queue {
         actors.push(Actor::Planner(Box::default()));
         actors.push(Actor::Tenant(Tenant::default()));
         actors.push(Actor::Admin(Box::default()));
-        actors.push(Actor::Pipeliner(Default::default()));
+        actors.push(Actor::Pipeliner(Pipeliner::new(seed)));
         actors
     }
 

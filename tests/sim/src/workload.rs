@@ -43,7 +43,7 @@ pub(crate) trait Workload: Sized + Debug {
     }
 
     /// Returns the actors at the start.
-    fn actors() -> Vec<Self::Actor>;
+    fn actors(seed: u64) -> Vec<Self::Actor>;
 
     /// Returns additional actors for runs with an upgrade of the nodes.
     fn actors_of_upgrades() -> Vec<Self::Actor> {

@@ -6,8 +6,8 @@
 use super::planner::name;
 use super::*;
 use quorate_work_queue::machine::{
-    Completion, Failure, Item, ItemView, JobId, NewRun, PipelineSpec, RunId, RunState, RunView,
-    Stage, StageKind,
+    Completion, Failure, Item, ItemView, JobId, JoinBy, NewRun, PipelineSpec, RunId, RunState,
+    RunView, Stage, StageKind,
 };
 
 /// The name of the pipeline, and of the queue that all its stages share.
@@ -16,9 +16,14 @@ const PIPELINE: &str = "pipeline";
 /// The input of each run, and the text that its join and its reduce stage must produce.
 const INPUT: [&str; 2] = ["ab", "cde"];
 const OUTPUT: &str = "AbCdE";
+/// The texts that the two joins by input must produce for each input.
+const WORDS: [&str; 2] = ["Ab", "CdE"];
+const PAIRS: [&str; 2] = ["Abab", "CdEcde"];
 
 /// Returns the pipeline. It splits words into letters, converts every second letter to upper case, and combines them twice.
-fn spec() -> PipelineSpec {
+///
+/// Edition 2 also joins and publishes each word, and then joins it with its original, which comes from a second root.
+fn spec(is_edition_2: bool) -> PipelineSpec {
     let stage = |own: &str, kind, from: &[&str]| {
         let mut stage = Stage::new(name(own), kind);
         stage.from = from.iter().map(|from| name(from)).collect();
@@ -30,14 +35,33 @@ fn spec() -> PipelineSpec {
         }
         stage
     };
-    PipelineSpec::new(vec![
+    let mut spec = PipelineSpec::new(vec![
         stage("letters", StageKind::Map, &[]),
         stage("route", StageKind::Splitter, &["letters"]),
         stage("upper", StageKind::Map, &["route"]),
         stage("merge", StageKind::Merger, &["upper", "route"]),
         stage("join", StageKind::Join, &["merge"]),
         stage("reduce", StageKind::Reduce, &["merge"]),
-    ])
+    ]);
+    if is_edition_2 {
+        let original = stage("original", StageKind::Map, &[]);
+        let mut word = stage("word", StageKind::Join, &["merge"]);
+        let mut pair = stage("pair", StageKind::Join, &["word", "original"]);
+        (word.by, word.publish, pair.by) = (Some(JoinBy::Input), true, Some(JoinBy::Input));
+        spec.stages.extend([original, word, pair]);
+        spec.edition = Some(2);
+    }
+    spec
+}
+
+/// Returns the text that a job must receive, if it belongs to a join.
+fn joined_text(lease: &Lease) -> Option<&'static str> {
+    let stage = lease.stage.as_ref()?;
+    match (stage.name.as_str(), &stage.path[..]) {
+        ("word", &[input]) => WORDS.get(input as usize).copied(),
+        ("pair", &[input]) => PAIRS.get(input as usize).copied(),
+        _ => (stage.kind == StageKind::Join).then_some(OUTPUT),
+    }
 }
 
 fn item(text: &[u8], route: &str) -> Item {
@@ -84,7 +108,11 @@ pub(crate) fn check_runs(ledger: &mut Ledger, ask: impl Fn(Query) -> Result<Answ
             limit: 0,
         };
         let results = concatenated(&ask(query).and_then(Answer::items).unwrap_or_default().0);
-        if results != OUTPUT.repeat(2) {
+        let mut expected = OUTPUT.repeat(2);
+        if run.stages.iter().any(|it| it.name.as_str() == "word") {
+            expected.extend(WORDS.into_iter().chain(PAIRS));
+        }
+        if results != expected {
             ledger.report_violation("P25", format!("{} has the results {results}", run.id));
         }
     }
@@ -118,6 +146,9 @@ enum Pending {
 #[derive(Debug, Default)]
 pub(crate) struct Pipeliner {
     is_defined: bool,
+    wants_edition_2: bool,
+    /// Whether the machine level was too low for edition 2. The client tries again after one run of edition 1.
+    is_refused: bool,
     /// The key of the current run, and whether its start was requested.
     key: u64,
     is_requested: bool,
@@ -129,6 +160,14 @@ pub(crate) struct Pipeliner {
 }
 
 impl Pipeliner {
+    /// Two of seven seeds use edition 2. The known seeds of the bugs that do not need it are among the others.
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            wants_edition_2: matches!(seed % 7, 4 | 5),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn signal(&mut self, signal: Signal, effects: &mut Effects<'_>) {
         let Signal::Answer(number, result) = signal else {
             return self.tick(effects);
@@ -140,6 +179,9 @@ impl Pipeliner {
         };
         match (self.pending.remove(&number), reply) {
             (Some(Pending::Put), Ok(_)) => self.is_defined = true,
+            (Some(Pending::Put), Err(error)) if error.code == Code::LevelNotActive => {
+                self.is_refused = self.wants_edition_2;
+            }
             (Some(Pending::Start(key)), Ok(Reply::Run(run, _))) => {
                 let first = *effects.ledger.runs.entry(key).or_insert(run);
                 if first != run {
@@ -200,7 +242,7 @@ impl Pipeliner {
                 Pending::Put,
                 Command::PutPipeline {
                     pipeline,
-                    spec: spec().into(),
+                    spec: spec(self.wants_edition_2 && !self.is_refused).into(),
                 },
                 effects,
             );
@@ -236,12 +278,7 @@ impl Pipeliner {
         match (self.pending.remove(&number), answer) {
             (Some(Pending::Items(lease)), Answer::Items(items, _)) => {
                 let text = concatenated(&items);
-                if lease
-                    .stage
-                    .as_ref()
-                    .is_some_and(|it| it.kind == StageKind::Join)
-                    && text != OUTPUT
-                {
+                if joined_text(&lease).is_some_and(|expected| text != expected) {
                     effects.ledger.report_violation(
                         "P25",
                         format!("join job {} has received {text}", lease.job),
@@ -264,7 +301,10 @@ impl Pipeliner {
                     }
                     RunState::Held => Command::RetryRun { pipeline, run },
                     RunState::Running => return,
-                    _ => return (self.key, self.is_requested) = (self.key + 1, false),
+                    _ => {
+                        self.is_defined &= !std::mem::take(&mut self.is_refused);
+                        return (self.key, self.is_requested) = (self.key + 1, false);
+                    }
                 };
                 self.execute(Pending::Other, command, effects);
             }
@@ -282,7 +322,11 @@ impl Pipeliner {
         let place = (
             stage.run,
             stage.name.clone(),
-            if is_join { Vec::new() } else { stage.path },
+            if stage.name.as_str() == "join" {
+                Vec::new()
+            } else {
+                stage.path
+            },
         );
         if stage.kind != StageKind::Reduce
             && *self.jobs.entry(place).or_insert(lease.job) != lease.job
@@ -291,9 +335,18 @@ impl Pipeliner {
             effects
                 .ledger
                 .report_violation(if is_join { "P25" } else { "P24" }, what);
+            // A second result of a join by input has the path of the first, which stops the state machine.
+            if self.wants_edition_2 {
+                return;
+            }
         }
         match stage.name.as_str() {
             "letters" => self.emit(lease, 1, effects),
+            "original" => self.settle(
+                &lease,
+                String::from_utf8_lossy(&lease.payload).into_owned(),
+                effects,
+            ),
             "upper" => self.settle(
                 &lease,
                 String::from_utf8_lossy(&lease.payload).to_uppercase(),

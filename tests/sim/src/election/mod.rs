@@ -102,7 +102,7 @@ impl Workload for Elections {
         Ledger::new(faults.drift_permille <= 10, is_restless)
     }
 
-    fn actors() -> Vec<Actor> {
+    fn actors(_: u64) -> Vec<Actor> {
         let mut actors: Vec<Actor> = (1..=CANDIDATES)
             .map(|number| Actor::Candidate(Candidate::new(number)))
             .collect();

@@ -372,7 +372,7 @@ impl<P: Workload> World<P> {
             self.add_node(member, &members, next);
         }
         let newcomers = self.upgrade.is_some().then(P::actors_of_upgrades);
-        for actor in P::actors()
+        for actor in P::actors(self.seed)
             .into_iter()
             .chain(newcomers.into_iter().flatten())
         {
