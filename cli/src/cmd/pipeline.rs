@@ -7,11 +7,11 @@ use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::output::Output;
 use crate::pipeline::definition::{self, Definition};
-use crate::pipeline::input::Start;
 use crate::pipeline::results::Results;
 use crate::pipeline::resume::Resume;
+use crate::pipeline::start::Start;
 use crate::pipeline::watch::{Mode, WatchOptions};
-use crate::pipeline::{graph, workers};
+use crate::pipeline::{graph, stale, workers};
 use crate::runtime::block_on;
 use crate::view::{List, RunReport, nodes};
 use clap::{Args, Subcommand};
@@ -41,15 +41,22 @@ It also receives these variables:
   WORK_ROUTE_FILE         a splitter writes the routes of its item here, one per line
   WORK_MANIFEST_FILE      for a join or reduce stage: its items, whose payloads are the lines of
                           WORK_ITEM_FILE, and whose files are in WORK_INPUT_DIR
+In edition 2, also these:
+  WORK_INPUT              the file of the item, if it has exactly one
+  WORK_INPUT_STEM         the name of that file, without its extension
+  WORK_ORIGIN_STEM        the same for the input of the run from which the item comes
+  WORK_PARAM_NAME         the value of each parameter
+  WORK_FILES_DIR          the declared files
 A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_code.")]
     Work(Box<Work>),
     /// Start a run, or continue the one that the same command has started
     #[command(after_help = "Examples:
   quorate pipeline run words.toml books/*.txt --local --to out
   quorate pipeline run words.toml books/*.txt --watch
+  quorate pipeline run films.toml 'in/**/*.mkv' --local --param crf=28 --dry-run
   quorate pipeline run greet '{\"to\":\"ada\"}' --key monday
   seq 1000 | quorate pipeline run numbers.toml --json-lines")]
-    Run(WithClient<Start>),
+    Run(WithClient<Box<Start>>),
     /// Check a pipeline, and draw its stages
     #[command(
         after_help = "Examples:\n  quorate pipeline show words.toml\n  quorate pipeline show words --svg > words.svg"
@@ -238,7 +245,12 @@ impl Pipeline {
             }),
             Command::Apply(WithClient { args, client }) => block_on(async {
                 let definition = Definition::from_file(&args.file)?;
-                output.print(&definition.apply(&client.queue().await?).await?)
+                if let Some(spec) = &definition.spec {
+                    stale::warn_of_undeclared_files(spec, &definition.dir);
+                }
+                let to = client.connect().await?;
+                let definition = definition.with_files(client.local).await?;
+                output.print(&definition.apply_to(&to).await?)
             }),
             Command::List(client) => {
                 block_on(async { output.print(&List(client.queue().await?.pipelines().await?)) })
@@ -273,7 +285,7 @@ impl Pipeline {
             Command::Retry { run, resume } => block_on(async {
                 let definition = Definition::of(&run.args.pipeline)?;
                 let (is_local, (to, run)) = (run.client.local, run.open().await?);
-                resume.retry(&to.queue, &definition, &run, is_local).await?;
+                Box::pin(resume.retry(&to, definition, &run, is_local)).await?;
                 output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
             Command::Cancel(run) => block_on(async {
@@ -300,6 +312,7 @@ impl Work {
             return Err(Failure::usage(text));
         }
         let dir = self.file.parent().unwrap_or(&self.file);
+        stale::warn_of_undeclared_files(&spec, dir);
         let task = JobExecutor::Command(Vec::new());
         self.options.run(
             name.as_str(),

@@ -80,8 +80,9 @@ impl WatchDir {
         let watched = Blobs::open_existing(&url)
             .map_err(|error| Failure::config(format!("cannot watch {shown}: {error}")))?;
         let status = Readiness::new().serve("watch-dir", &settings, shutdown);
+        let definition = definition.with_files(false).await?;
         let mut backoff = Backoff::default();
-        while let Err(error) = definition.apply(&queue).await {
+        while let Err(error) = definition.apply(&queue, Some(&store)).await {
             if error.outcome == Kind::Rejected {
                 return Err(Failure::config(error.detail));
             }
@@ -90,6 +91,7 @@ impl WatchDir {
         tracing::info!(dir = self.dir, pipeline = %definition.name, "watching for files");
         let watcher = Watcher {
             watched,
+            dir: self.dir,
             pattern: self.glob,
             queue,
             store,

@@ -1,8 +1,11 @@
 //! Reads the file of a pipeline, and stores it in the cluster.
 
+use super::declared;
+use super::memo::Memo;
+use crate::connect::{self, Connection};
 use crate::errors::{Failure, Outcome};
 use quorate_core::files;
-use quorate_work_queue::{Code, Error, Name, PipelineSpec, PipelineView, Queue};
+use quorate_work_queue::{Blobs, Code, Error, Name, PipelineSpec, PipelineView, Queue};
 use std::path::{Path, PathBuf};
 
 /// The limit on the size of a file.
@@ -37,22 +40,64 @@ impl Definition {
         Ok(Self { name, spec, dir })
     }
 
-    /// Stores the definition from the file, and returns the current version. An unchanged definition is not stored again, so that
-    /// a client that may start runs but not define pipelines can also pass the file.
-    pub(crate) async fn apply(&self, queue: &Queue) -> Result<PipelineView, Error> {
+    fn has_files(&self) -> bool {
+        let mut stages = self.spec.iter().flat_map(|spec| &spec.stages);
+        stages.any(|stage| !stage.files.is_empty())
+    }
+
+    /// Hashes the declared files. This must precede [`Self::apply`].
+    pub(super) async fn hash_files(&mut self, memo: &mut Memo) -> Outcome {
+        match &mut self.spec {
+            Some(spec) => declared::hash(spec, &self.dir, memo).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Hashes the declared files, for a command that hashes no others.
+    pub(crate) async fn with_files(mut self, is_local: bool) -> Outcome<Self> {
+        if self.has_files() {
+            self.hash_files(&mut Memo::load(is_local)).await?;
+        }
+        Ok(self)
+    }
+
+    /// Calls [`Self::apply`] with the blob store of a connection.
+    pub(crate) async fn apply_to(&self, to: &Connection) -> Outcome<PipelineView> {
+        let store = self.has_files().then(|| connect::blobs(&to.settings));
+        let store = store.transpose()?.flatten();
+        Ok(Box::pin(self.apply(&to.queue, store.as_ref())).await?)
+    }
+
+    /// Stores the definition from the file with its hashed files, and returns the current version. An unchanged definition is not
+    /// stored again, so that a client that may start runs but not define pipelines can also pass the file.
+    pub(crate) async fn apply(
+        &self,
+        queue: &Queue,
+        store: Option<&Blobs>,
+    ) -> Result<PipelineView, Error> {
         let name = self.name.as_str();
         let stored = queue.pipeline(name, None).await;
-        let is_new = |spec: &&PipelineSpec| match &stored {
-            Ok(stored) => stored.spec != **spec,
-            Err(error) => error.code == Code::NotFound,
-        };
-        let Some(spec) = self.spec.as_ref().filter(is_new) else {
+        let Some(mut spec) = self.spec.clone() else {
             return stored;
         };
+        let stored = match stored {
+            Err(error) if error.code == Code::NotFound => None,
+            stored => Some(stored?),
+        };
+        let old = stored.as_ref().map(|it| &it.spec);
+        Box::pin(declared::upload(
+            (queue, store),
+            (&mut spec, self.dir.as_path()),
+            old,
+        ))
+        .await?;
+        if let Some(stored) = stored.filter(|it| it.spec == spec) {
+            return Ok(stored);
+        }
         queue.put_pipeline(name, spec.clone()).await?;
         let stored = queue.pipeline(name, None).await?;
         // Version 0.1.0 ignores the fields that it does not know.
-        if stored.spec != *spec {
+        if stored.spec != spec {
             let detail = "the stored pipeline differs from the file, because another client has replaced it, or a server or sidecar of \
                 version 0.1.0 has dropped a field; update all of them, and run `quorate cluster upgrade`";
             return Err(Error::new(Code::LevelNotActive, detail));

@@ -1,19 +1,34 @@
-//! The key that `quorate pipeline run` derives for a run: `input-HASH`, from the definition and the input, and `-HASH` after it if
-//! the commands name scripts.
+//! The key that `quorate pipeline run` derives for a run.
+//!
+//! In edition 1, it is `input-HASH`, from the definition and the input. `-HASH` follows if the commands name scripts, and `-envHASH`
+//! if they receive variables. In edition 2, it is `edition2-HASH`.
 
 use super::input::key;
-use quorate_work_queue::{PipelineSpec, Stage};
+use super::stamp::Stamp;
+use quorate_work_queue::{PipelineSpec, RunId, Stage, StageJob, agent};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::Read as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 const KIND: &str = "input";
+const WORK_KIND: &str = "edition2";
+/// Precedes the hash of the variables.
+const ENV: &str = "-env";
+
+/// The names and values of `--env`.
+pub(super) type Env = [(OsString, OsString)];
 
 /// The fields that version 0.1.0 lacks, with their defaults. Without them, the keys of its runs stay the same.
 const ADDED_FIELDS: &[&str] = &[
     r#","emits":false"#,
     r#","timeout_ms":null"#,
     r#","free_intermediate_files":false"#,
+    r#","publish":false"#,
+    r#","by":null"#,
+    r#","shell":null,"params":{},"files":[],"stored_files":{},"cache":null"#,
+    r#","edition":null,"cache_retention_ms":null,"cache_max_bytes":null"#,
 ];
 
 /// A file that is not executable is a script if it has one of these extensions. Other files in a command are data or logs.
@@ -25,11 +40,12 @@ const EXTENSIONS: &[&str] = &[
 /// A larger program counts with its size and its modification time.
 const SCRIPT_BYTES_MAX: u64 = 16 << 20;
 
-/// The key of a run in two parts.
+/// The parts of the key of a run in edition 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RunKey {
     commands: String,
     scripts: String,
+    env: String,
 }
 
 impl RunKey {
@@ -45,12 +61,33 @@ impl RunKey {
             true => String::new(),
             false => key("", &parts),
         };
-        Self { commands, scripts }
+        Self {
+            commands,
+            scripts,
+            env: String::new(),
+        }
+    }
+
+    pub(super) fn with_env(mut self, env: &Env) -> Self {
+        if !env.is_empty() {
+            self.env = format!("{ENV}{}", env_hash(env));
+        }
+        self
+    }
+
+    /// Takes the variables from another key.
+    pub(super) fn with_env_of(mut self, key: &str) -> Self {
+        split_env(key).1.clone_into(&mut self.env);
+        self
+    }
+
+    /// Whether a derived key has other variables than the `next` key of its run. The keys of version 0.1.1 have none.
+    pub(super) fn has_other_env(key: &str, next: &str) -> bool {
+        Self::is_derived(key) && split_env(key).1 != split_env(next).1
     }
 
     pub(super) fn is_derived(key: &str) -> bool {
-        let is_hash = |it: &str| it.len() == 32 && it.bytes().all(|it| it.is_ascii_hexdigit());
-        let parts = key.split_once('-');
+        let parts = split_env(key).0.split_once('-');
         parts.is_some_and(|(kind, hashes)| kind == KIND && hashes.split('-').all(is_hash))
     }
 
@@ -61,13 +98,83 @@ impl RunKey {
 
     /// Whether a key stands for the same work. On a host that has none of the scripts, they count as unchanged.
     pub(super) fn matches(&self, key: &str) -> bool {
-        let scripts = key.strip_prefix(&self.commands);
+        let (key, env) = split_env(key);
+        let scripts = key.strip_prefix(&self.commands).filter(|_| env == self.env);
         scripts.is_some_and(|scripts| self.scripts.is_empty() || scripts == self.scripts)
     }
 
     pub(super) fn text(&self) -> String {
-        format!("{}{}", self.commands, self.scripts)
+        format!("{}{}{}", self.commands, self.scripts, self.env)
     }
+}
+
+fn is_hash(text: &str) -> bool {
+    text.len() == 32 && text.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
+fn split_env(key: &str) -> (&str, &str) {
+    key.split_at(key.find(ENV).unwrap_or(key.len()))
+}
+
+/// Returns a hash of variables in any order. As for a command, a later value replaces an earlier one.
+fn env_hash(env: &Env) -> String {
+    let mut values = BTreeMap::new();
+    for (name, value) in env {
+        values.insert(name.as_encoded_bytes(), value.as_encoded_bytes());
+    }
+    let parts = Vec::from_iter(values.into_iter().flat_map(|(name, value)| [name, value]));
+    key("", &parts).replace('-', "")
+}
+
+/// Returns the key in edition 2. `env` is known only for a local run.
+///
+/// Scripts count with their stamps, because jobs may have run during an edit that was undone since.
+pub(super) fn work_key(
+    spec: &PipelineSpec,
+    fingerprint: u64,
+    stamps: &[Vec<Stamp>],
+    env: Option<&Env>,
+) -> String {
+    let env = env.map(|env| {
+        let lang = std::env::var_os("LANG").map(|it| (OsString::from("LANG"), it));
+        env_hash(&[lang.as_slice(), env].concat())
+    });
+    let stages = Vec::from_iter(spec.stages.iter().map(work_of));
+    let json = serde_json::to_vec(&(stages, fingerprint, stamps, env)).unwrap_or_default();
+    key(WORK_KIND, &[json.as_slice()])
+}
+
+/// Returns the key for a run of edition 2 that keeps the work of old commands. No command derives it.
+pub(super) fn resumed_key(run: RunId) -> String {
+    key(WORK_KIND, &[run.to_string().as_bytes()])
+}
+
+/// Whether a key comes from [`work_key`] or [`resumed_key`].
+pub(super) fn is_work_key(key: &str) -> bool {
+    let parts = key.split_once('-');
+    parts.is_some_and(|(kind, hash)| kind == WORK_KIND && is_hash(hash))
+}
+
+/// Returns a stage without the parts that cannot change its results.
+pub(super) fn work_of(stage: &Stage) -> Stage {
+    let mut stage = stage.clone();
+    stage.job = StageJob::default();
+    for file in stage.stored_files.values_mut() {
+        file.uri = "".into();
+    }
+    stage
+}
+
+/// Returns the stamps of the scripts of each stage in edition 2.
+pub(super) fn script_stamps(spec: &PipelineSpec, dir: &Path, env: &Env) -> Vec<Vec<Stamp>> {
+    Vec::from_iter(spec.stages.iter().map(|stage| {
+        let paths = agent::script_paths(&stage.command, dir, env);
+        Vec::from_iter(
+            paths
+                .iter()
+                .filter_map(|it| Some(Stamp::of(&it.metadata().ok()?))),
+        )
+    }))
 }
 
 fn definition(spec: &PipelineSpec) -> String {
@@ -122,6 +229,18 @@ mod tests {
             r#""concurrency_key":null,"fairness_key":null,"weight":null,"requires":{},"idempotent":false}}],"retention_ms":null}"#
         );
         assert_eq!(definition(&spec(&["x"])), released);
+    }
+
+    #[test]
+    fn variables_change_the_key_but_a_run_without_them_is_still_found() {
+        let plain = RunKey::new(&spec(&["x"]), Path::new(""), 7);
+        let [one, other] =
+            ["secret", "other"].map(|it| plain.clone().with_env(&[("A".into(), it.into())]));
+        let text = one.text();
+        assert!(RunKey::is_derived(&text) && !text.contains("secret"));
+        assert!(one.matches(&text) && !other.matches(&text) && !plain.matches(&text));
+        assert!(one.has_commands_of(&plain.text()) && !one.matches(&plain.text()));
+        assert_eq!(plain.with_env_of(&text), one);
     }
 
     #[test]

@@ -1,15 +1,25 @@
-//! The parts of `quorate pipeline` and `quorate watch-dir`: [`definition`] reads pipeline files, [`input`] starts runs, [`watch`]
+//! The parts of `quorate pipeline` and `quorate watch-dir`: [`definition`] reads pipeline files, [`start`] starts runs, [`watch`]
 //! shows them, [`results`] prints their results, [`graph`] draws the stages, and [`watcher`] starts a run for each file.
 
+mod choice;
+mod content;
 mod copy;
+mod declared;
 pub(crate) mod definition;
+mod feed;
+mod forecast;
 pub(crate) mod graph;
 pub(crate) mod input;
 mod keys;
+mod lost;
+mod memo;
 pub(crate) mod origin;
+mod paths;
 pub(crate) mod results;
 pub(crate) mod resume;
+pub(crate) mod stale;
 mod stamp;
+pub(crate) mod start;
 pub(crate) mod watch;
 pub(crate) mod watcher;
 pub(crate) mod workers;

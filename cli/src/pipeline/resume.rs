@@ -1,12 +1,15 @@
-//! Chooses the run that a command continues, and moves it to corrected commands.
+//! Chooses the run that a command continues in edition 1, and moves a run of any edition to corrected commands.
 
 use super::definition::Definition;
-use super::keys::{RunKey, scripts};
+use super::keys::{Env, RunKey, is_work_key, resumed_key, scripts};
+use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::text::count;
-use quorate_work_queue::{Code, Name, NewRun, PipelineView, Queue, Run, RunState, RunView};
+use quorate_work_queue::{
+    Code, Name, NewRun, PipelineSpec, PipelineView, Queue, Run, RunState, RunView, Stage,
+};
 
 /// The options that continue a run with the current commands.
 #[derive(Debug, Args)]
@@ -14,18 +17,18 @@ use quorate_work_queue::{Code, Name, NewRun, PipelineView, Queue, Run, RunState,
 pub(crate) struct Resume {
     /// Continue an unfinished run with the current commands, and retry its dead jobs; completed jobs are kept
     #[arg(long)]
-    resume: bool,
+    pub(super) resume: bool,
     /// Like --resume, but also repeat this stage and the later ones
     #[arg(long, value_name = "STAGE")]
-    from: Option<Name>,
+    pub(super) from: Option<Name>,
 }
 
-fn say(text: impl std::fmt::Display) {
+pub(super) fn say(text: impl std::fmt::Display) {
     // This is printed even without a terminal, because a script may expect a new run.
     Destination::Stderr.line(text);
 }
 
-fn local_flag(is_local: bool) -> &'static str {
+pub(super) fn local_flag(is_local: bool) -> &'static str {
     if is_local { " --local" } else { "" }
 }
 
@@ -34,8 +37,8 @@ impl Resume {
         self.resume || self.from.is_some()
     }
 
-    fn check_stage(&self, stored: &PipelineView) -> Outcome {
-        let names = Vec::from_iter(stored.spec.stages.iter().map(|it| it.name.as_str()));
+    pub(super) fn check_stage(&self, spec: &PipelineSpec) -> Outcome {
+        let names = Vec::from_iter(spec.stages.iter().map(|it| it.name.as_str()));
         match &self.from {
             Some(from) if !names.contains(&from.as_str()) => Err(Failure::usage(format!(
                 "--from: there is no stage {from}; choose from {}",
@@ -49,18 +52,15 @@ impl Resume {
     /// A local run is resumed without a request, and has no workers that its user must restart.
     pub(super) async fn open(
         &self,
-        queue: &Queue,
+        to: &Connection,
         definition: &Definition,
         (own_key, fingerprint): (Option<&str>, u64),
+        env: &Env,
         is_local: bool,
     ) -> Outcome<(Run, RunView)> {
-        let stored = store(queue, definition, is_local).await?;
-        self.check_stage(&stored)?;
-        let derived = RunKey::new(&stored.spec, &definition.dir, fingerprint);
-        let runs = match queue.runs(stored.name.as_str(), usize::MAX).await {
-            Err(error) if error.code == Code::Forbidden => Vec::new(),
-            runs => runs?,
-        };
+        let (queue, stored) = (&to.queue, store(to, definition, is_local).await?);
+        let derived = RunKey::new(&stored.spec, &definition.dir, fingerprint).with_env(env);
+        let runs = runs_of(queue, &stored.name).await?;
         let find = |matches: &dyn Fn(&RunView, &str) -> bool| {
             let mut runs = runs.iter().filter(|it| it.state != RunState::Cancelled);
             runs.rfind(|run| run.key.as_ref().is_some_and(|key| matches(run, key)))
@@ -88,19 +88,25 @@ impl Resume {
             // A script can be corrected during a run.
             let own = key_of(run).filter(|it| derived.has_commands_of(it));
             key = own.filter(|_| !is_resumed).unwrap_or(key);
-        } else if let (Some(from), Some(run)) = (&self.from, same) {
-            return Err(Failure::refused(format!(
-                "--from {from}: run {} is completed, and only an unfinished run can repeat stages; pass another --key for a new run",
-                run.id
-            )));
         }
-        if is_local && !is_resumed && find(&|_, other| other == key).is_none() {
+        let again = self.from.is_some() && same.is_some_and(|run| run.state.is_final());
+        if is_local && !is_resumed && (again || find(&|_, other| other == key).is_none()) {
             refuse_beside_unfinished(&runs)?;
         }
         let mut new = NewRun::default();
-        new.key = Some(key.into());
+        (new.key, new.again) = (Some(key.into()), again);
         (new.open, new.fingerprint) = (true, Some(fingerprint));
-        let run = queue.start_run(stored.name.as_str(), new).await?;
+        let starting = queue.start_run(stored.name.as_str(), new);
+        let run = match starting.await {
+            Err(error) if again && error.code == Code::LevelNotActive => {
+                return Err(cannot_repeat());
+            }
+            // Version 0.1.1 ignores the field.
+            Ok(run) if again && same.is_some_and(|old| old.id == run.id()) => {
+                return Err(cannot_repeat());
+            }
+            run => run?,
+        };
         let view = run.view().await?;
         let held = find(&|it, key| it.state == RunState::Held && RunKey::is_derived(key));
         if run.is_existing() && !is_resumed {
@@ -112,6 +118,10 @@ impl Resume {
                 "run {} has the same key and is {}; {remedy}to start another run, pass another --key",
                 view.id, view.state
             ));
+        } else if again {
+            say(
+                "the run with this key is completed, so a new one has started, which repeats all stages",
+            );
         } else if let (Some(held), None) = (held, unfinished) {
             let (name, id, flag) = (&stored.name, held.id, local_flag(is_local));
             say(format_args!(
@@ -127,40 +137,56 @@ impl Resume {
     /// Runs the dead jobs of a run again, with the current commands if that is requested.
     pub(crate) async fn retry(
         &self,
-        queue: &Queue,
-        definition: &Definition,
+        to: &Connection,
+        definition: Definition,
         run: &Run,
         is_local: bool,
     ) -> Outcome {
-        let view = run.view().await?;
+        let (queue, view) = (&to.queue, run.view().await?);
         if !self.is_requested() {
             run.retry().await?;
             let current = queue.pipeline(definition.name.as_str(), None).await;
             let is_outdated = |it: &PipelineView| {
-                it.version != view.version || definition.spec.iter().any(|own| *own != it.spec)
+                let mut stored = it.spec.clone();
+                for stage in &mut stored.stages {
+                    stage.stored_files.clear();
+                }
+                it.version != view.version || definition.spec.iter().any(|own| *own != stored)
             };
             if current.is_ok_and(|it| is_outdated(&it)) {
                 say("the run keeps its old commands; --resume continues it with the current ones");
             }
             return Ok(());
         }
-        let stored = store(queue, definition, is_local).await?;
-        self.check_stage(&stored)?;
-        let is_derived = view.key.as_deref().is_some_and(RunKey::is_derived);
-        let key = view.fingerprint.filter(|_| is_derived);
-        let key = key.map(|it| RunKey::new(&stored.spec, &definition.dir, it).text());
-        let resumed = self.resume(
+        let definition = &definition.with_files(is_local).await?;
+        let stored = store(to, definition, is_local).await?;
+        self.check_stage(&stored.spec)?;
+        let old = view.key.as_deref().unwrap_or_default();
+        let key = view.fingerprint.filter(|_| RunKey::is_derived(old));
+        let key = key.map(|it| {
+            RunKey::new(&stored.spec, &definition.dir, it)
+                .with_env_of(old)
+                .text()
+        });
+        let key = key.or_else(|| is_work_key(old).then(|| resumed_key(view.id)));
+        self.resume(
             queue,
             (definition, &stored),
             &view,
             key.as_deref(),
             is_local,
-        );
-        resumed.await.map(drop)
+        )
+        .await?;
+        if is_work_key(old) {
+            say(
+                "`quorate pipeline run` now continues this run only with --resume, and otherwise replaces it",
+            );
+        }
+        Ok(())
     }
 
     /// Moves a run to the stored version. Returns false if that is impossible and was not requested.
-    async fn resume(
+    pub(super) async fn resume(
         &self,
         queue: &Queue,
         (definition, stored): (&Definition, &PipelineView),
@@ -198,11 +224,16 @@ impl Resume {
                 .zip(before.key.as_deref())
                 .is_some_and(|(input, key)| {
                     RunKey::is_derived(key)
-                        && !RunKey::new(&old, &definition.dir, input).matches(key)
+                        && !RunKey::new(&old, &definition.dir, input)
+                            .with_env_of(key)
+                            .matches(key)
                 });
+        let keys = before.key.as_deref().zip(key);
+        let has_new_env = keys.is_some_and(|(old, new)| RunKey::has_other_env(old, new));
         let stages = stored.spec.stages.iter().zip(&old.stages);
         let changes = stages.map(|(new, old)| match new.has_work_of(old) {
             false => Change::Command,
+            true if has_new_env => Change::Variables,
             true if has_new_scripts && !scripts(new, &definition.dir).is_empty() => Change::Script,
             true => Change::None,
         });
@@ -212,8 +243,23 @@ impl Resume {
     }
 }
 
+fn cannot_repeat() -> Failure {
+    Failure::refused(
+        "--from: the run with this key is completed, and repeating it needs machine level 3; pass another --key, or update all \
+         nodes and run `quorate cluster upgrade`",
+    )
+}
+
+/// Returns the runs of a pipeline, oldest first, or none if this client may not list them.
+pub(super) async fn runs_of(queue: &Queue, pipeline: &Name) -> Outcome<Vec<RunView>> {
+    match queue.runs(pipeline.as_str(), usize::MAX).await {
+        Err(error) if error.code == Code::Forbidden => Ok(Vec::new()),
+        runs => Ok(runs?),
+    }
+}
+
 /// Refuses a new local run if another one has waiting jobs. The runs share their queues, so those jobs would come first.
-fn refuse_beside_unfinished(runs: &[RunView]) -> Outcome {
+pub(super) fn refuse_beside_unfinished(runs: &[RunView]) -> Outcome {
     let mut unfinished = runs.iter().filter(|it| !it.state.is_final());
     match unfinished.find(|it| it.stages.iter().any(|it| it.counts.unfinished() > 0)) {
         None => Ok(()),
@@ -225,13 +271,38 @@ fn refuse_beside_unfinished(runs: &[RunView]) -> Outcome {
 }
 
 /// Stores the definition, and returns the current version.
-async fn store(queue: &Queue, definition: &Definition, is_local: bool) -> Outcome<PipelineView> {
-    let before = match queue.pipeline(definition.name.as_str(), None).await {
+pub(super) async fn store(
+    to: &Connection,
+    definition: &Definition,
+    is_local: bool,
+) -> Outcome<PipelineView> {
+    let before = match to.queue.pipeline(definition.name.as_str(), None).await {
         Err(error) if error.code == Code::NotFound => None,
-        before => Some(before?.version),
+        before => Some(before?),
     };
-    let stored = definition.apply(queue).await?;
-    if before.is_some_and(|version| version != stored.version) && !is_local {
+    let stored = definition.apply_to(to).await?;
+    // Workers read parameters and declared files from the cluster.
+    let served = |it: &Stage| {
+        (
+            it.name.clone(),
+            it.kind,
+            it.queue.clone(),
+            it.command.clone(),
+            it.http.clone(),
+        )
+    };
+    let needs_restart = before.is_some_and(|before| {
+        let (old, new) = (&before.spec, &stored.spec);
+        match old.is_edition_2() && new.is_edition_2() {
+            true => old
+                .stages
+                .iter()
+                .map(served)
+                .ne(new.stages.iter().map(served)),
+            false => before.version != stored.version,
+        }
+    });
+    if needs_restart && !is_local {
         say(format_args!(
             "the pipeline is now version {}; restart the workers of the stages whose commands have changed",
             stored.version
@@ -246,6 +317,8 @@ enum Change {
     None,
     /// It has a script, and any of the scripts of the pipeline has changed.
     Script,
+    /// The values of `--env` have changed, or the old ones are unknown.
+    Variables,
     Command,
 }
 
@@ -260,6 +333,10 @@ fn summary(before: &RunView, after: &RunView, changes: &[Change]) -> String {
             parts.push(format!("repeats {kept}"));
         } else if completed > 0 && *change == Change::Script {
             parts.push(format!("keeps {kept}, even if its script has changed"));
+        } else if completed > 0 && *change == Change::Variables {
+            parts.push(format!(
+                "keeps {kept} that may have had other values of --env, which `--from {name}` would repeat"
+            ));
         } else if completed > 0 && *change == Change::Command {
             parts.push(format!(
                 "keeps {kept} from the old command, which `--from {name}` would repeat"

@@ -60,9 +60,23 @@ impl WatchOptions {
         mode: Mode,
         output: Output,
     ) -> Outcome {
+        let following = self.follow(queue, (run, first), mode, output, || async { None });
+        Box::pin(following).await?.map_or(Ok(()), Err)
+    }
+
+    /// Like [`Self::watch`], but the failure for a held run is its result. If it waits for an operator instead, it calls
+    /// `when_stuck` each time that only dead jobs are left, and shows the text that this returns.
+    pub(super) async fn follow<F: Future<Output = Option<String>>>(
+        &self,
+        queue: &Queue,
+        (run, first): (&Run, &RunView),
+        mode: Mode,
+        output: Output,
+        when_stuck: impl Fn() -> F,
+    ) -> Outcome<Option<Failure>> {
         let is_local = mode == Mode::Local;
         let (mut log, mut notice, mut holder) = (Log::default(), String::new(), None);
-        let mut described = Vec::<JobId>::new();
+        let (mut described, mut stuck_at) = (Vec::<JobId>::new(), None::<u64>);
         let get = async |previous: Option<&RunReport>| {
             if previous.is_some() {
                 // The next request reports any error.
@@ -85,7 +99,15 @@ impl WatchOptions {
             }
             // The cluster creates the jobs of a reduce stage and of a retry in steps, so a single view proves nothing.
             let is_unchanged = previous.is_some_and(|it| it.view.revision == view.revision);
-            let gives_up = (self.exit_when_held || is_local) && is_unchanged && is_stuck(view);
+            let has_stopped = is_unchanged && is_stuck(view);
+            let gives_up = (self.exit_when_held || is_local) && has_stopped;
+            if has_stopped
+                && !gives_up
+                && stuck_at.replace(view.revision) != Some(view.revision)
+                && let Some(text) = when_stuck().await
+            {
+                notice = text;
+            }
             holder = described.first().copied().filter(|_| gives_up);
             let waiting = waiting(queue, view).await;
             let stages = stage_table(view).to_text(false, terminal_width(std::io::stderr()));
@@ -106,14 +128,14 @@ impl WatchOptions {
             Ok(()) = tokio::signal::ctrl_c(), if !is_local => Err(mode.interrupted(first)),
         };
         match holder {
-            Some(job) => Err(held(first.id, job, mode)),
-            None => outcome,
+            Some(job) => Ok(Some(held(first.id, job, mode))),
+            None => outcome.map(|()| None),
         }
     }
 }
 
 /// Whether only dead jobs are left.
-fn is_stuck(view: &RunView) -> bool {
+pub(super) fn is_stuck(view: &RunView) -> bool {
     let is_idle = view.stages.iter().all(|it| it.counts.unfinished() == 0);
     view.state == RunState::Held && !view.open && is_idle
 }

@@ -6,15 +6,19 @@
 
 use super::input::{Items, key};
 use super::origin::Origins;
+use super::paths::{Here, item_of};
 use crate::errors::{Failure, Outcome};
 use crate::runtime::Readiness;
 use crate::submit::Item as Input;
 use crate::submit::pattern::PathFilter;
 use crate::submit::source::File;
 use futures::TryStreamExt as _;
-use quorate_work_queue::{Blob, BlobEntry, Blobs, Code, Error, Name, NewRun, Queue, Run, RunState};
+use quorate_work_queue::{
+    Blob, BlobEntry, Blobs, Code, Error, Item, Name, NewRun, Queue, Run, RunState,
+};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 
@@ -25,6 +29,8 @@ const FILES_MAX: usize = 1_000_000;
 pub(crate) struct Watcher {
     /// The directory or prefix that is scanned.
     pub(crate) watched: Blobs,
+    /// Its name on the command line.
+    pub(crate) dir: String,
     pub(crate) pattern: Option<PathFilter>,
     pub(crate) queue: Queue,
     /// The blob store from which workers fetch files.
@@ -193,10 +199,52 @@ impl Watcher {
         if_open(run, &entry.name).await
     }
 
+    /// Returns the item of a file in edition 2, without its blob. Its root is the watched directory.
+    fn item(&self, entry: &BlobEntry) -> Outcome<Item> {
+        let (path, root) = match self.watched.root() {
+            Some(real) => {
+                let named = if self.dir.contains("://") {
+                    real
+                } else {
+                    Path::new(&self.dir)
+                };
+                let here = Here::new()?;
+                let (dir, is_relative) = (here.resolve(named), named.is_relative());
+                (
+                    here.spell(&dir.join(&entry.name), is_relative),
+                    here.spell(&dir, is_relative),
+                )
+            }
+            None => {
+                let root = PathBuf::from(self.watched.url("").trim_end_matches('/'));
+                (root.join(&entry.name), root)
+            }
+        };
+        let (size, blob) = (entry.size, None);
+        item_of(&self.items, 0, File { path, size, blob }, &root)
+    }
+
     async fn feed(&self, run: &Run, entry: &BlobEntry) -> Outcome {
         let (url, root) = (self.watched.url(&entry.name), self.watched.root());
         let path = root.map_or_else(|| url.clone().into(), |root| root.join(&entry.name));
+        let view = run.view().await?;
+        let stored = self
+            .queue
+            .pipeline(self.pipeline.as_str(), Some(view.version));
+        let is_edition_2 = stored.await?.spec.is_edition_2();
+        let item = is_edition_2.then(|| self.item(entry)).transpose()?;
         let blob = match (self.store.name_of(&url), root) {
+            // The cache needs the hash.
+            (Some(name), _) if is_edition_2 => {
+                let nowhere = std::fs::File::options().write(true).open("/dev/null");
+                let read = self
+                    .watched
+                    .copy_entry(entry, nowhere.map_err(Failure::config)?);
+                Blob {
+                    uri: name.into(),
+                    ..read.await?
+                }
+            }
             (Some(name), _) => Blob {
                 uri: name.into(),
                 sha256: "".into(),
@@ -220,10 +268,14 @@ impl Watcher {
                 return Err(Failure::config("it has changed during the upload"));
             }
         }
+        if let Some(mut item) = item {
+            item.inputs = vec![blob];
+            return Ok(run.feed(0, vec![item], true).await?);
+        }
         let (size, blob) = (entry.size, Some(blob));
         let input = [Input::of_file(0, File { path, size, blob })];
         let mut items = self.items.make(&input)?;
-        if let Some(origins) = Origins::of(&input).within(&run.view().await?) {
+        if let Some(origins) = Origins::of(&input).within(&view) {
             items = origins.label(items, &input);
         }
         Ok(run.feed(0, items, true).await?)
@@ -260,7 +312,6 @@ mod tests {
     use crate::pipeline::input::ItemOptions;
     use clap::{Args as _, FromArgMatches as _};
     use quorate_work_queue::{PipelineSpec, Stage, StageKind};
-    use std::path::Path;
 
     /// Returns a watcher and its files, each of which has an open run, as after a failed attempt to add the file.
     async fn with_open_runs(dir: &Path, names: &[&str]) -> (Watcher, BTreeMap<String, Version>) {
@@ -275,6 +326,7 @@ mod tests {
         let options = ItemOptions::from_arg_matches(&options.get_matches_from(["test"]));
         let watcher = Watcher {
             watched: store.clone(),
+            dir: dir.display().to_string(),
             pattern: None,
             queue,
             store,

@@ -55,7 +55,12 @@ pub(crate) fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 }
 
 impl LocalOptions {
-    /// Checks that this process can run all stages of the pipeline in `file`, and creates the local state if there is none.
+    /// Returns the variables of `--env`.
+    pub(super) fn env(&self) -> Vec<(OsString, OsString)> {
+        Vec::from_iter(self.env.iter().filter_map(|it| parse::variable(it)))
+    }
+
+    /// Checks that this process can run all stages of the pipeline in `file`.
     pub(crate) fn prepare(&self, file: &str, definition: &Definition) -> Outcome<Workers> {
         let Some(spec) = definition.spec.clone() else {
             return Err(Failure::usage(format!(
@@ -74,11 +79,10 @@ impl LocalOptions {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         config.slots = self.slots.map_or(cores.min(SLOTS_MAX.into()), usize::from);
         config.provides = self.provides.join(" ").parse()?;
-        config.env = Vec::from_iter(self.env.iter().filter_map(|it| parse::variable(it)));
+        config.env = self.env();
         config.worker = local::WORKER.to_owned();
         config.work_dir = local::path("work")?;
         (config.drain, config.display) = (STOP_MAX, DisplayMode::Off);
-        local::create()?;
         Ok(Workers {
             name,
             spec,
@@ -92,13 +96,14 @@ impl Workers {
     /// Runs jobs until `waiting` ends or a signal arrives, and then deletes the files that are no longer needed. `view` is the
     /// state of the run before this process has added any input.
     pub(crate) async fn run_during(
-        mut self,
+        &self,
         to: &Connection,
         view: &RunView,
         waiting: impl Future<Output = Outcome>,
     ) -> Outcome {
         log_problems(to.settings.clone())?;
-        self.config.blobs = to.settings.blobs.as_ref().map(|url| url.0.clone());
+        let mut config = self.config.clone();
+        config.blobs = to.settings.blobs.as_ref().map(|url| url.0.clone());
         let stop = Shutdown::on_signals().map_err(cannot_start)?.token();
         let working = async {
             // A pipeline that consists of rules needs no worker.
@@ -107,7 +112,7 @@ impl Workers {
             }
             let _stop = stop.clone().drop_guard();
             let pipeline = (&self.name, &self.spec, self.dir.as_path());
-            let stages = agent::run_stages(&to.queue, pipeline, &[], self.config, stop.clone());
+            let stages = agent::run_stages(&to.queue, pipeline, &[], config, stop.clone());
             Box::pin(stages).await.map(drop).map_err(Failure::config)
         };
         let waiting = async {
@@ -117,7 +122,7 @@ impl Workers {
         let (worked, waited) = tokio::join!(working, waiting);
         worked?;
         let waited = waited.ok_or_else(|| Mode::Local.interrupted(view))?;
-        if let Err(failure) = collect(to).await {
+        if let Err(failure) = local::collect(to).await {
             Destination::Stderr.line(format_args!("cannot delete the unused files: {failure}"));
         }
         waited
@@ -131,17 +136,4 @@ fn log_problems(mut settings: Settings) -> Outcome {
     }
     settings.log_format.get_or_insert(LogFormat::Text);
     Ok(telemetry::init(&settings, Destination::Stderr, "quorate")?)
-}
-
-async fn collect(to: &Connection) -> Outcome {
-    let Some(store) = crate::connect::blobs(&to.settings)? else {
-        return Ok(());
-    };
-    let queue = to.queue.clone().blobs(store);
-    let mut settings = queue.blob_store().await?.settings;
-    // The keep time protects backups and the uploads of other processes, and a local state has neither.
-    settings.keep_ms = 0;
-    queue.configure_blobs(settings).await?;
-    queue.collect_blobs(false).await?;
-    Ok(())
 }

@@ -3,7 +3,7 @@
 use super::source::{File, Item};
 use crate::errors::{Failure, Outcome};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_core::error::Code;
+use quorate_core::error::{Code, Error};
 use quorate_work_queue::machine::Blob;
 use quorate_work_queue::{Blobs, Queue};
 use std::path::Path;
@@ -41,27 +41,34 @@ pub(crate) fn require_store<T>(store: Option<T>) -> Outcome<T> {
     })
 }
 
-async fn upload(queue: &Queue, store: &Blobs, file: &mut File) -> Outcome {
-    let path = file.path.canonicalize();
-    let path = path.map_err(|error| Failure::file(&file.path, error))?;
-    let in_store = store.root().and_then(|root| path.strip_prefix(root).ok());
+/// Returns the name of a file in the store, if it is there and needs no copy.
+pub(crate) fn name_in_store(store: &Blobs, path: &Path) -> Outcome<Option<Arc<str>>> {
+    let real = path
+        .canonicalize()
+        .map_err(|error| Failure::file(path, error))?;
+    let name = store.root().and_then(|root| real.strip_prefix(root).ok());
     // A worker names a file after its blob, so a link with another name than its target needs a copy.
-    let in_store = in_store.filter(|name| name.file_name() == file.path.file_name());
-    let blob = match in_store.and_then(Path::to_str) {
-        Some(name) => Blob {
-            uri: Arc::from(name),
+    let name = name.filter(|name| name.file_name() == path.file_name());
+    Ok(name.and_then(Path::to_str).map(Arc::from))
+}
+
+pub(crate) fn upload_failure(error: Error) -> Failure {
+    match error.code {
+        // The store or the file cannot be used.
+        Code::Internal | Code::InvalidArgument => Failure::config(error.detail),
+        _ => error.into(),
+    }
+}
+
+async fn upload(queue: &Queue, store: &Blobs, file: &mut File) -> Outcome {
+    let blob = match name_in_store(store, &file.path)? {
+        Some(uri) => Blob {
+            uri,
             // The hash is left empty, because reading all files before the first job starts would take too long.
             sha256: Arc::from(""),
             size: file.size,
         },
-        None => queue
-            .upload(&file.path)
-            .await
-            .map_err(|error| match error.code {
-                // The store or the file cannot be used.
-                Code::Internal | Code::InvalidArgument => Failure::config(error.detail),
-                _ => error.into(),
-            })?,
+        None => queue.upload(&file.path).await.map_err(upload_failure)?,
     };
     file.blob = Some(blob);
     Ok(())

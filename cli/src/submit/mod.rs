@@ -15,7 +15,7 @@ pub(crate) mod source;
 pub(crate) mod template;
 
 pub(crate) use jobs::Jobs;
-pub(crate) use selection::Selection;
+pub(crate) use selection::{Selection, root_of};
 pub(crate) use source::{Item, Source};
 pub(crate) use template::Template;
 

@@ -57,6 +57,27 @@ impl Selection {
     }
 }
 
+/// Returns the directory of a file, or that of a pattern before its first wildcard or alternative. It is relative if the argument is.
+pub(crate) fn root_of(argument: &str) -> PathBuf {
+    let path = Path::new(argument);
+    if path.symlink_metadata().is_ok() {
+        return path.parent().unwrap_or(path).to_owned();
+    }
+    let alternatives = expand_braces(argument).unwrap_or_default();
+    let (mut root, mut prefix) = (PathBuf::new(), String::new());
+    let first = alternatives.first().map_or("", String::as_str);
+    for part in first.split_inclusive('/') {
+        prefix.push_str(part);
+        let is_common =
+            part.ends_with('/') && alternatives.iter().all(|it| it.starts_with(&prefix));
+        match Pattern::new(&prefix).literal().filter(|_| is_common) {
+            Some(dir) => root = dir.into(),
+            None => break,
+        }
+    }
+    root
+}
+
 fn hint(pattern: &str, matches: &[PathBuf]) -> &'static str {
     if matches.iter().any(|path| path.is_dir()) {
         " but a directory; add /* for its files, or /**/* for all files below it"
@@ -170,4 +191,22 @@ fn entries(dir: &Path) -> Vec<DirEntry> {
         }
         Vec::new()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_root_of_a_pattern_ends_before_its_first_wildcard() {
+        for (pattern, root) in [
+            ("in/**/x/*.mkv", "in"),
+            ("*.mkv", ""),
+            ("/*/a", "/"),
+            ("../in/{a/b,c}/*", "../in"),
+            (r"in/a\*b/c?", "in/a*b"),
+        ] {
+            assert_eq!(root_of(pattern), Path::new(root), "{pattern}");
+        }
+    }
 }

@@ -49,7 +49,7 @@ enum Field {
     Index,
     /// `{item}`: the line, the argument or the path.
     Item,
-    /// `{path}`: absolute path of the file.
+    /// `{path}`: the path of the file, which can be relative in a pipeline of edition 2.
     Path,
     /// `{name}`: the file name.
     Name,
@@ -252,7 +252,14 @@ impl Field {
             Self::Name => of_file(std::path::Path::file_name),
             Self::Stem => of_file(std::path::Path::file_stem),
             Self::Ext => of_file(std::path::Path::extension),
-            Self::Dir => of_file(|path| path.parent().map(std::path::Path::as_os_str)),
+            Self::Dir => of_file(|path| {
+                let dir = path.parent()?.as_os_str();
+                Some(if dir.is_empty() {
+                    std::ffi::OsStr::new(".")
+                } else {
+                    dir
+                })
+            }),
             Self::Size => match &item.file {
                 Some(file) => raw(file.size),
                 None => Err("{size} is a placeholder for files; use --glob".to_owned()),

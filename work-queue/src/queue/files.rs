@@ -5,7 +5,7 @@ use super::large::store_error;
 use crate::blobs::{BlobEntry, BlobError, Blobs, Listing, OWN, Source};
 use crate::file_list::{self, FileList};
 use crate::machine::{Answer, Blob, BlobStoreView, FolderState, Query, limits};
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::Error;
 use quorate_core::lock;
 use std::path::Path;
@@ -19,6 +19,9 @@ const FOLDER_VALID: Duration = Duration::from_secs(1);
 /// The minimum size of a file for which `store_shared` also lists incomplete uploads, in order to resume one. For a smaller file,
 /// that is not worth the additional request.
 const RESUMED_BYTES_MIN: u64 = 8 << 20;
+
+/// The number of files whose existence is checked at the same time, which hides the latency of a bucket.
+const CHECKS_MAX: usize = 32;
 
 /// The blob store of a [`Queue`].
 pub(super) struct Files {
@@ -79,6 +82,52 @@ impl Queue {
         stored.await.map_err(store_error)
     }
 
+    /// Like [`Queue::upload`], for a file with the size and the hash of `content`. It opens the file only if the store has no copy,
+    /// and returns `None` if the file then has another content.
+    #[doc(hidden)]
+    pub async fn upload_hashed(&self, file: &Path, content: &Blob) -> Result<Option<Blob>, Error> {
+        let blobs = self.required_blobs()?;
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        let folder = format!("{}/submitted", self.blob_folder().await?);
+        let stored = self.store_hashed(blobs, &folder, &name, content.clone(), || {
+            Source::open(file)
+        });
+        match stored.await {
+            Err(BlobError::Damaged { .. }) => Ok(None),
+            stored => stored.map(Some).map_err(store_error),
+        }
+    }
+
+    /// Returns for each result of an earlier upload whether it belongs to this cluster, exists, and stays for the whole keep time.
+    /// If not, another upload may still find a copy.
+    #[doc(hidden)]
+    pub async fn reusable_copies(&self, copies: &[Blob]) -> Result<Vec<bool>, Error> {
+        let blobs = self.required_blobs()?;
+        let own = format!("{OWN}{}/submitted/", self.blob_store().await?.cluster_id);
+        let indexes =
+            Vec::from_iter((0..copies.len()).filter(|it| copies[*it].uri.starts_with(&own)));
+        let mut reusable = vec![false; copies.len()];
+        for indexes in indexes.chunks(limits::BLOB_NAMES_MAX) {
+            let names = Vec::from_iter(indexes.iter().map(|it| Arc::clone(&copies[*it].uri)));
+            let view = self.query(Query::BlobStore { names }).await?.blob_store()?;
+            let mut checks = Vec::new();
+            for (&index, state) in indexes.iter().zip(view.states) {
+                if matches!(state, FolderState::Used | FolderState::Unused) {
+                    checks.push(async move { (index, blobs.contains(&copies[index]).await) });
+                }
+            }
+            let mut checks = stream::iter(checks).buffer_unordered(CHECKS_MAX);
+            while let Some((index, exists)) = checks.next().await {
+                reusable[index] = match exists {
+                    // The permission to read is optional for writers.
+                    Err(BlobError::Rejected { .. }) => false,
+                    exists => exists.map_err(store_error)?,
+                };
+            }
+        }
+        Ok(reusable)
+    }
+
     /// Stores content as `KIND/SHA256/RANDOM/NAME` in the folder of the cluster. The hash lets a later call find the file. The
     /// random part gives the same content a new name after the cleanup has deleted it.
     pub(super) async fn store_shared(
@@ -89,8 +138,21 @@ impl Queue {
         open: impl Fn() -> Result<Source, BlobError>,
     ) -> Result<Blob, BlobError> {
         let folder = self.blob_folder().await.map_err(BlobError::Request)?;
-        let mut blob = open()?.finish(name).await?;
-        let copies = format!("{folder}/{kind}/{}/", blob.sha256);
+        let blob = open()?.finish(name).await?;
+        let folder = format!("{folder}/{kind}");
+        self.store_hashed(blobs, &folder, name, blob, open).await
+    }
+
+    /// Finds or stores the content that `blob` describes, as `SHA256/RANDOM/NAME` in a folder.
+    async fn store_hashed(
+        &self,
+        blobs: &Blobs,
+        folder: &str,
+        name: &str,
+        mut blob: Blob,
+        open: impl Fn() -> Result<Source, BlobError>,
+    ) -> Result<Blob, BlobError> {
+        let copies = format!("{folder}/{}/", blob.sha256);
         let what = if blob.size < RESUMED_BYTES_MIN {
             Listing::Files
         } else {
@@ -187,5 +249,30 @@ impl Queue {
         self.files
             .as_ref()
             .is_some_and(|files| files.blobs.is_down())
+    }
+}
+
+#[cfg(all(test, unix, feature = "node"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_known_hash_finds_an_existing_copy_and_never_names_other_content() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, file) = (dir.path().join("store"), dir.path().join("film"));
+        let store = Blobs::open(&format!("file://{}", root.display())).unwrap();
+        let queue = Queue::in_memory().await.unwrap().blobs(store.clone());
+        std::fs::write(&file, "old").unwrap();
+        let copy = queue.upload(&file).await.unwrap();
+        let foreign = store.store(&file, "quorate/other/submitted/film").await;
+        let copies = [foreign.unwrap(), copy.clone()];
+        assert_eq!(queue.reusable_copies(&copies).await.unwrap(), [false, true]);
+
+        std::fs::write(&file, "new").unwrap();
+        let found = queue.upload_hashed(&file, &copy).await.unwrap();
+        assert_eq!(found.as_ref(), Some(&copy));
+        std::fs::remove_file(root.join(&*copy.uri)).unwrap();
+        assert_eq!(queue.reusable_copies(&copies).await.unwrap(), [false; 2]);
+        assert_eq!(queue.upload_hashed(&file, &copy).await.unwrap(), None);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests pipelines of shell commands, with real workers and a real server.
 
+mod choice;
 mod docs;
 mod emit;
 mod files;
