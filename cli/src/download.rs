@@ -1,15 +1,25 @@
 //! Copies results and their files to a directory, for `quorate jobs outputs` and `quorate pipeline results`.
 
+mod staging;
+
+pub(crate) use staging::{Staging, place};
+
 use crate::errors::{Failure, Outcome};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_work_queue::agent::output_names;
+use quorate_core::output::Destination;
+use quorate_core::system::sync_dir;
+use quorate_core::text::printable;
+use quorate_work_queue::agent::output_paths;
 use quorate_work_queue::{Blob, Blobs};
-use std::path::Path;
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 /// Number of files that are fetched at the same time, which hides the latency of a bucket.
-const DOWNLOADS_MAX: usize = 8;
+pub(crate) const DOWNLOADS_MAX: usize = 8;
 
 /// The content of a file that is to be written.
+#[derive(Clone, Copy)]
 pub(crate) enum Content<'a> {
     Result(&'a [u8]),
     File(&'a Blob),
@@ -22,13 +32,49 @@ pub(crate) fn require_store(store: Option<&Blobs>) -> Outcome<&Blobs> {
     store.ok_or_else(|| Failure::config(advice))
 }
 
-/// Creates the directory of `--to`, or one below it.
-pub(crate) fn create_dir(dir: &Path) -> Outcome {
-    let advice = "name a writable directory with --to";
-    std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, format!("{error}; {advice}")))
+/// Prints a line to stderr, also if that is not a terminal.
+pub(crate) fn report(text: impl Display) {
+    Destination::Stderr.line(printable(&text.to_string()));
 }
 
-/// Returns a distinct file name for a result, unless it is empty, and for each of its files. The names begin with `index`.
+pub(crate) fn warn(text: impl Display) {
+    report(format_args!("warning: {text}"));
+}
+
+/// Returns the failure for a directory that cannot take files.
+pub(crate) fn unusable(dir: &Path, error: impl Display) -> Failure {
+    Failure::file(dir, format!("{error}; name a writable directory with --to"))
+}
+
+/// Returns a directory and its parents, up to the first that exists.
+fn up_to_existing(dir: &Path) -> Vec<PathBuf> {
+    let parent_of_missing = |path: &PathBuf| match path.symlink_metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => path.parent().map(Path::to_owned),
+        _ => None,
+    };
+    std::iter::successors(Some(Path::new(".").join(dir)), parent_of_missing).collect()
+}
+
+/// Fails unless the directory of `--to` is writable, or can be created. It leaves nothing behind.
+pub(crate) fn check_dir(dir: &Path) -> Outcome {
+    let existing = up_to_existing(dir).pop().unwrap_or_default();
+    tempfile::tempfile_in(existing)
+        .map(drop)
+        .map_err(|error| unusable(dir, error.kind()))
+}
+
+/// Creates the directory of `--to`.
+pub(crate) fn create_dir(dir: &Path) -> Outcome {
+    let dirs = up_to_existing(dir);
+    std::fs::create_dir_all(dir).map_err(|error| unusable(dir, error))?;
+    for parent in dirs.iter().skip(1) {
+        // A parent need not be readable.
+        let _best_effort = sync_dir(parent);
+    }
+    Ok(())
+}
+
+/// Returns a distinct relative path for a result, unless it is empty, and for each of its files. The paths begin with `index`.
 pub(crate) fn named<'a>(
     (name, result): (&str, &'a [u8]),
     files: &'a [Blob],
@@ -46,7 +92,7 @@ pub(crate) fn named<'a>(
         blobs.insert(0, blob);
         contents.insert(0, Content::Result(result));
     }
-    output_names(&blobs, index).into_iter().zip(contents)
+    output_paths(&blobs, index).into_iter().zip(contents)
 }
 
 /// Returns the files of a job or an item, including those in a list. An error in `store` counts only if there are files.
@@ -57,13 +103,21 @@ pub(crate) async fn expand(files: &[Blob], store: Outcome<&Blobs>) -> Outcome<Ve
     Ok(store?.expand(files).await?)
 }
 
-/// Writes files that must not exist yet. `store` is called only for content in the blob store.
-pub(crate) async fn write<'a>(
+/// Writes files below `dir` that must not exist yet. Each appears only when it is complete.
+pub(crate) async fn write(
     dir: &Path,
-    files: Vec<(String, Content<'_>)>,
-    store: impl Fn() -> Outcome<&'a Blobs>,
+    files: &[(PathBuf, Content<'_>)],
+    store: Option<&Blobs>,
 ) -> Outcome {
-    let writes = stream::iter(files).map(|(name, content)| content.write(dir, name, store()));
+    create_dir(dir)?;
+    let staging = &Staging::create(dir)?;
+    let writes = stream::iter(files).map(|(path, content)| async move {
+        let (new, path) = (staging.fetch(*content, store).await?, dir.join(path));
+        match path.symlink_metadata() {
+            Ok(_) => Err(exists(&path)),
+            Err(_) => place(&new, &path),
+        }
+    });
     writes.buffered(DOWNLOADS_MAX).try_collect().await
 }
 
@@ -71,19 +125,4 @@ pub(crate) async fn write<'a>(
 pub(crate) fn exists(path: &Path) -> Failure {
     let path = path.display();
     Failure::config(format!("{path} exists already; choose an empty directory"))
-}
-
-impl Content<'_> {
-    async fn write(self, dir: &Path, name: String, store: Outcome<&Blobs>) -> Outcome {
-        let path = dir.join(name);
-        if path.symlink_metadata().is_ok() {
-            return Err(exists(&path));
-        }
-        match self {
-            Self::Result(bytes) => {
-                std::fs::write(&path, bytes).map_err(|error| Failure::file(dir, error))
-            }
-            Self::File(file) => Ok(store?.fetch(file, &path).await.map(drop)?),
-        }
-    }
 }

@@ -3,18 +3,27 @@
 //! It has the log of one replica, which runs in the process of the command and listens on no port. The lock of that log admits one
 //! process at a time.
 
+mod cleanup;
+mod leftovers;
+
+pub(crate) use cleanup::{collect, pipelines};
+
 use crate::errors::{Failure, Outcome};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use quorate_core::log::LogError;
-use quorate_work_queue::machine::{Command, Resources, Settle, Settlement};
+use quorate_core::machine::StateMachine as _;
+use quorate_work_queue::machine::{Command, QueueStateMachine, Resources, Settle, Settlement};
 use quorate_work_queue::service::RequestContext;
 use quorate_work_queue::{Error, NodeConfig, Queue, StartError};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The directory of the state, below the current one.
 pub(crate) const DIR: &str = ".quorate";
 /// The name of the worker in all local runs.
 pub(crate) const WORKER: &str = "local";
+/// The time in which the replica must activate the newest machine level, which takes one log entry.
+const UPGRADE_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the absolute path of a part of the state.
 pub(crate) fn path(part: &str) -> Outcome<PathBuf> {
@@ -57,7 +66,21 @@ pub(crate) async fn open() -> Outcome<Queue> {
         error => Failure::config(error),
     })?;
     forget_killed_worker(&queue).await?;
+    wait_for_upgrade(&queue).await?;
+    leftovers::remove(&path("work")?, &path("blobs")?);
     Ok(queue)
+}
+
+/// Waits until the newest machine level is active. Until then, the state of an older version rejects the newer requests.
+async fn wait_for_upgrade(queue: &Queue) -> Outcome {
+    let upgraded = async {
+        while queue.service().known_level() < QueueStateMachine::LEVEL {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(UPGRADE_MAX, upgraded).await.map_err(|_| {
+        Failure::temporary(format!("{DIR} was not upgraded in time; check that its disk has room, and repeat the command"))
+    })
 }
 
 /// Returns the jobs of a killed process to their queues, without counting an attempt. Their leases need not expire first: the lock

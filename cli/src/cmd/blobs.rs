@@ -1,13 +1,13 @@
 //! `quorate blobs`: the usage, the settings and the cleanup of files.
 
-use crate::connect;
+use crate::connect::{self, Target};
 use crate::errors::{Failure, Outcome};
+use crate::local;
 use crate::output::Output;
 use crate::parse::{self, OrOff, or_off};
 use crate::view::Cleanup;
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_core::error::Error;
-use quorate_core::runtime::settings::ClientFlags;
 
 /// Show the usage of the blob store, set its quota, and delete unused files
 #[derive(Debug, Args)]
@@ -15,7 +15,7 @@ pub(crate) struct Blobs {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
-    client: ClientFlags,
+    target: Target,
 }
 
 #[derive(Debug, Subcommand)]
@@ -51,8 +51,13 @@ Only files below quorate/CLUSTER_ID/ are deleted. The keep time of a file starts
 
 impl Blobs {
     pub(crate) async fn run(self, output: Output) -> Outcome {
-        let settings = connect::settings(&self.client)?;
-        let client = connect::queue_of(&settings)?;
+        if self.target.local && matches!(self.command, Command::Configure { .. }) {
+            return Err(Failure::usage(
+                "the local state has no such settings; free its space with `quorate pipeline clean --local`",
+            ));
+        }
+        let to = self.target.connect().await?;
+        let client = to.queue.clone();
         match self.command {
             Command::Usage => output.print(&client.blob_store().await?),
             Command::Configure {
@@ -68,11 +73,15 @@ impl Blobs {
                 client.configure_blobs(settings).await?;
                 output.print(&client.blob_store().await.map_err(Error::after_execution)?)
             }
+            Command::Gc { dry_run } if self.target.local && !dry_run => {
+                let usage = Box::pin(local::collect(&to)).await?;
+                output.print(&Cleanup { usage, dry_run })
+            }
             Command::Gc { dry_run } => {
                 let missing = || {
                     Failure::config("set --blobs (QUORATE_BLOBS) to the blob store of the workers")
                 };
-                let store = connect::existing_blobs(&settings)?.ok_or_else(missing)?;
+                let store = connect::existing_blobs(&to.settings)?.ok_or_else(missing)?;
                 let usage = client.blobs(store).collect_blobs(dry_run).await?;
                 output.print(&Cleanup { usage, dry_run })
             }

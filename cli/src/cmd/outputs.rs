@@ -4,6 +4,7 @@ use crate::connect;
 use crate::download;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
+use crate::pipeline::copy::write_missing;
 use crate::table::Table;
 use bytes::Bytes;
 use clap::Args;
@@ -12,7 +13,7 @@ use quorate_core::text::count;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{BatchId, Blob, JobId, State};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -88,26 +89,30 @@ impl Outputs {
             .collect();
         let store = connect::existing_blobs(settings)?;
         download::create_dir(&self.to)?;
-        let store = || download::require_store(store.as_ref());
-        let (mut written, mut taken) = (Vec::new(), BTreeSet::new());
-        for job in jobs {
-            let files = download::expand(&job.files, store()).await?;
+        let mut expanded = Vec::new();
+        for job in &jobs {
+            expanded
+                .push(download::expand(&job.files, download::require_store(store.as_ref())).await?);
+        }
+        let (mut planned, mut written, mut taken) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (job, files) in jobs.iter().zip(&expanded) {
             // The result is saved as `result.json`, the file in which a worker's command writes it.
             let result = ("result.json", &job.result[..]);
-            let mut files = Vec::from_iter(download::named(result, &files, job.index));
-            for (name, _) in &mut files {
-                // A file of the join job may have the same name as a file of the batch, because it can keep the names of its
-                // inputs.
-                while !taken.insert(name.clone()) {
-                    name.insert_str(0, "join-");
-                }
+            let mut names = BTreeMap::new();
+            for (path, content) in download::named(result, files, job.index) {
+                let (first, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
+                let first = names
+                    .entry(first.to_owned())
+                    .or_insert_with(|| free_name(first, &mut taken));
+                let path = PathBuf::from(format!("{first}{rest}"));
                 written.push(WrittenFile {
-                    path: self.to.join(name),
+                    path: self.to.join(&path),
                     job_id: job.job,
                 });
+                planned.push((path, content));
             }
-            download::write(&self.to, files, store).await?;
         }
+        write_missing(&self.to, planned, store.as_ref()).await?;
         output.print(&WrittenFiles { files: written })?;
         match missing.first() {
             None => Ok(()),
@@ -117,6 +122,15 @@ impl Outputs {
             ))),
         }
     }
+}
+
+/// Takes a name for a file or a directory. The join job can keep the names of its inputs, which the batch has already taken.
+fn free_name(name: &str, taken: &mut BTreeSet<String>) -> String {
+    let mut name = name.to_owned();
+    while !taken.insert(name.clone()) {
+        name.insert_str(0, "join-");
+    }
+    name
 }
 
 /// The files that were written.

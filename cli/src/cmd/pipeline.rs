@@ -3,9 +3,11 @@
 use super::work::WorkerOptions;
 use crate::confirm::confirm;
 use crate::connect::{Connection, Target};
+use crate::download::warn;
 use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::output::Output;
+use crate::pipeline::clean::Clean;
 use crate::pipeline::definition::{self, Definition};
 use crate::pipeline::results::Results;
 use crate::pipeline::resume::Resume;
@@ -68,9 +70,14 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
     /// List the stored pipelines
     #[command(after_help = "Example:\n  quorate pipeline list")]
     List(Target),
-    /// Delete a pipeline whose runs are all final; its queues remain
+    /// Delete a pipeline whose runs are all final; on a cluster, its queues remain
     #[command(after_help = "Example:\n  quorate pipeline delete words")]
     Delete(WithClient<Delete>),
+    /// Free the space of the cache and of the final runs; unfinished runs and copied results stay
+    #[command(
+        after_help = "Examples:\n  quorate pipeline clean --local\n  quorate pipeline clean words"
+    )]
+    Clean(WithClient<Clean>),
     /// List the runs of a pipeline, oldest first
     #[command(after_help = "Example:\n  quorate pipeline runs words")]
     Runs(WithClient<Runs>),
@@ -258,10 +265,18 @@ impl Pipeline {
             Command::Delete(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
                 confirm(output, args.yes, &format!("Delete the pipeline {name}?"))?;
-                let queue = client.queue().await?;
-                queue.delete_pipeline(name.as_str()).await?;
+                let to = client.connect().await?;
+                to.queue.delete_pipeline(name.as_str()).await?;
+                if client.local
+                    && let Err(failure) = Box::pin(local::collect(&to)).await
+                {
+                    warn(format!("cannot delete the unused files: {failure}"));
+                }
                 output.deleted(name.as_str())
             }),
+            Command::Clean(WithClient { args, client }) => {
+                block_on(Box::pin(args.run(&client, output)))
+            }
             Command::Runs(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
                 let queue = client.queue().await?;
@@ -280,7 +295,7 @@ impl Pipeline {
             }),
             Command::Results { run, results } => block_on(async {
                 let (to, run) = run.open().await?;
-                results.run(&run, &to.settings, output).await
+                results.run(&to, &run, output).await
             }),
             Command::Retry { run, resume } => block_on(async {
                 let definition = Definition::of(&run.args.pipeline)?;

@@ -1,29 +1,38 @@
-//! Copies the results of a run to a directory. All names are checked before the first file is written.
+//! Copies the results of a run to a directory. In edition 1, all names are checked before the first file is written, and no file is
+//! replaced. [`super::directory`] has the rules of edition 2.
 
+use super::copy_warnings;
+use super::directory::{Directory, RunResults};
 use super::origin::common_dir;
-use crate::connect;
+use super::stamp::sha256;
+use crate::connect::{self, Connection};
 use crate::download::{self, Content};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use clap::Args;
-use quorate_core::runtime::Settings;
-use quorate_core::text::{count, hex};
-use quorate_work_queue::agent::output_names;
-use quorate_work_queue::{Blob, Item, ItemView};
+use futures::TryStreamExt as _;
+use quorate_core::text::count;
+use quorate_work_queue::agent::output_paths;
+use quorate_work_queue::{Blob, Blobs, Item, ItemView, Name, Run};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
+use std::sync::OnceLock;
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyOptions {
-    /// Copy the payloads and files of the results to this directory, as INDEX-NAME
+    /// Copy the payloads and files of the results to this directory; without edition 2, as INDEX-NAME
     #[arg(long, value_name = "DIR")]
     pub(super) to: Option<PathBuf>,
-    /// Omit the index, and put each result into the directory of its input, below the common directory of all inputs
+    /// Omit the index, and put each result into the directory of its input, below the common directory of all inputs; edition 2 always does
     #[arg(long, requires = "to")]
     keep_paths: bool,
+    /// In edition 2: also remove the results of other inputs that no longer exist
+    #[arg(long, requires = "to")]
+    prune: bool,
+    /// The root that `check` has received. The results do not reveal it if none of them has an input.
+    #[arg(skip)]
+    root: OnceLock<Option<PathBuf>>,
 }
 
 /// A file to write.
@@ -37,45 +46,85 @@ struct Planned<'a> {
 }
 
 impl CopyOptions {
-    /// Copies the results if the options name a directory. Returns a document for each file.
-    pub(super) async fn copy(
+    /// Fails if the directory cannot take the results of a run with these absolute `inputs`. It leaves nothing behind.
+    pub(super) fn check(
         &self,
-        items: &[ItemView],
-        settings: &Settings,
+        pipeline: &Name,
+        is_edition_2: bool,
+        root: Option<&Path>,
+        inputs: &[PathBuf],
+    ) -> Outcome {
+        let Some(dir) = &self.to else {
+            return Ok(());
+        };
+        self.check_edition(is_edition_2)?;
+        download::check_dir(dir)?;
+        self.root.get_or_init(|| root.map(Path::to_owned));
+        match is_edition_2 {
+            true => self.directory(dir, pipeline, Some(inputs)).check(),
+            false => Ok(()),
+        }
+    }
+
+    /// Writes the results that a run has, if the options name a directory. Returns a document for each file. `inputs` are the
+    /// absolute paths of all its input files, if they are known.
+    pub(super) async fn deliver(
+        &self,
+        to: &Connection,
+        run: &Run,
+        inputs: Option<&[PathBuf]>,
         output: Output,
     ) -> Outcome<Vec<Value>> {
         let Some(dir) = &self.to else {
             return Ok(Vec::new());
         };
-        let store = connect::existing_blobs(settings)?;
-        let store = || download::require_store(store.as_ref());
-        let mut files = Vec::new();
-        for ItemView { item, .. } in items {
-            files.push(download::expand(&item.inputs, store()).await?);
+        let results = Box::pin(read_results(to, run)).await?;
+        self.check_edition(results.spec.is_edition_2())?;
+        copy_warnings::of_results(&results.items, &results.files);
+        if !results.spec.is_edition_2() {
+            return Box::pin(self.copy(dir, &results, output)).await;
         }
-        let mut planned = self.plan(items, &files)?;
+        let directory = self.directory(dir, &results.view.pipeline, inputs);
+        Box::pin(directory.update(&results)).await
+    }
+
+    fn check_edition(&self, is_edition_2: bool) -> Outcome {
+        match self.prune && !is_edition_2 {
+            true => Err(Failure::usage(
+                "--prune needs the record of the written files; set edition = 2 in the pipeline, or omit --prune",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn directory<'a>(
+        &'a self,
+        path: &'a Path,
+        pipeline: &'a Name,
+        inputs: Option<&'a [PathBuf]>,
+    ) -> Directory<'a> {
+        let root = self.root.get().and_then(Option::as_deref);
+        Directory {
+            path,
+            pipeline,
+            prunes: self.prune,
+            root,
+            inputs,
+        }
+    }
+
+    /// Copies the results of edition 1.
+    async fn copy(&self, dir: &Path, run: &RunResults, output: Output) -> Outcome<Vec<Value>> {
+        let planned = self.plan(&run.items, &run.files)?;
         refuse_collisions(dir, &planned)?;
-        let document = |it: &Planned<'_>| json!({"path": dir.join(&it.path).to_string_lossy(), "index": it.index});
-        let documents = Vec::from_iter(planned.iter().map(document));
-        // A command that is repeated finds the files that it has written before.
-        planned.retain(|file| !has_content(&dir.join(&file.path), &file.content));
-        planned
-            .iter()
-            .try_for_each(|it| check_free(dir, &it.path))?;
-        let mut dirs = Vec::from_iter(planned.iter().filter_map(|file| file.path.parent()));
-        dirs.dedup();
-        for dir in [dir.clone()]
-            .into_iter()
-            .chain(dirs.iter().map(|it| dir.join(it)))
-        {
-            download::create_dir(&dir)?;
-        }
-        let named = planned.into_iter();
-        let named = named.map(|it| (it.path.to_string_lossy().into_owned(), it.content));
-        download::write(dir, named.collect(), store).await?;
-        let results = count(items.len() as u64, "result");
+        let paths = BTreeSet::from_iter(planned.iter().map(|it| it.path.as_path()));
+        copy_warnings::of_other_runs(dir, &paths, self.keep_paths);
+        let files = planned.iter().map(|it| (it.path.clone(), it.content));
+        write_missing(dir, files.collect(), run.store.as_ref()).await?;
+        let results = count(run.items.len() as u64, "result");
         output.note(format!("{results} in {}", dir.display()));
-        Ok(documents)
+        let document = |it: &Planned<'_>| json!({"path": dir.join(&it.path).to_string_lossy(), "index": it.index});
+        Ok(planned.iter().map(document).collect())
     }
 
     /// Names the payload and the `files` of each item.
@@ -83,10 +132,7 @@ impl CopyOptions {
         let common = common_dir(items.iter().filter_map(|it| it.item.label(Item::INPUT)));
         let mut planned = Vec::new();
         for (index, (ItemView { item, .. }, files)) in (0..).zip(items.iter().zip(files)) {
-            let name = match item.payload_is_json {
-                true => "result.json",
-                false => "result",
-            };
+            let name = payload_name(item);
             let (dir, (name, payload), prefix) = match self.keep_paths {
                 true => (dir_of(item, &common)?, payload_of(item, files, name), None),
                 false => (Path::new(""), (name.into(), &item.payload[..]), Some(index)),
@@ -100,6 +146,49 @@ impl CopyOptions {
             }));
         }
         Ok(planned)
+    }
+}
+
+async fn read_results(to: &Connection, run: &Run) -> Outcome<RunResults> {
+    // The view comes first, so that a run that ends meanwhile does not count as complete.
+    let view = run.view().await?;
+    let spec = to
+        .queue
+        .pipeline(view.pipeline.as_str(), Some(view.version))
+        .await?
+        .spec;
+    let items: Vec<ItemView> = run.results().try_collect().await?;
+    let (store, mut files) = (connect::existing_blobs(&to.settings)?, Vec::new());
+    for ItemView { item, .. } in &items {
+        files.push(download::expand(&item.inputs, download::require_store(store.as_ref())).await?);
+    }
+    Ok(RunResults {
+        view,
+        spec,
+        items,
+        files,
+        store,
+    })
+}
+
+/// Writes files below `dir`, or nothing if one of them exists with another content. A command that is repeated finds the files that
+/// it has written before.
+pub(crate) async fn write_missing(
+    dir: &Path,
+    mut files: Vec<(PathBuf, Content<'_>)>,
+    store: Option<&Blobs>,
+) -> Outcome {
+    files.retain(|(path, content)| !has_content(&dir.join(path), content));
+    files
+        .iter()
+        .try_for_each(|(path, _)| check_free(dir, path))?;
+    download::write(dir, &files, store).await
+}
+
+pub(super) fn payload_name(item: &Item) -> &'static str {
+    match item.payload_is_json {
+        true => "result.json",
+        false => "result",
     }
 }
 
@@ -123,16 +212,17 @@ fn dir_of<'a>(item: &'a Item, common: &Path) -> Outcome<&'a Path> {
 }
 
 /// Returns the name and the content of the file for a payload, for `--keep-paths`. Many payloads share a directory, so each is named
-/// after the first file of its item, or else after its input.
-fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
-    let file = output_names(files.get(..1).unwrap_or_default(), None).pop();
+/// after the first file or directory of its item, or else after its input.
+pub(super) fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
+    let file = output_paths(files.get(..1).unwrap_or_default(), None).pop();
+    let file = file.as_deref().and_then(|path| path.split('/').next());
     let payload = serde_json::from_slice::<Value>(&item.payload).ok();
     // This is the payload of a file in `items/`, which only repeats its name.
     if file.is_some() && payload == Some(json!({"name": file})) {
         return (String::new(), &[]);
     }
     let input = item.label(Item::INPUT).and_then(|it| it.rsplit('/').next());
-    let name = file.as_deref().or(input);
+    let name = file.or(input);
     let name = name.map_or_else(|| suffix.to_owned(), |name| format!("{name}.{suffix}"));
     (name, &item.payload)
 }
@@ -184,17 +274,6 @@ fn has_content(path: &Path, content: &Content<'_>) -> bool {
         }
         Content::File(blob) => {
             found.len() == blob.size && sha256(path).is_ok_and(|it| it == *blob.sha256)
-        }
-    }
-}
-
-fn sha256(path: &Path) -> std::io::Result<String> {
-    let (mut file, mut hash) = (std::fs::File::open(path)?, Sha256::new());
-    let mut buffer = vec![0; 1 << 16];
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok(hex(&hash.finalize())),
-            read => hash.update(&buffer[..read]),
         }
     }
 }

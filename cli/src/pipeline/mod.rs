@@ -2,10 +2,13 @@
 //! shows them, [`results`] prints their results, [`graph`] draws the stages, and [`watcher`] starts a run for each file.
 
 mod choice;
+pub(crate) mod clean;
 mod content;
-mod copy;
+pub(crate) mod copy;
+mod copy_warnings;
 mod declared;
 pub(crate) mod definition;
+mod directory;
 mod feed;
 mod forecast;
 pub(crate) mod graph;

@@ -1,12 +1,12 @@
 //! `quorate pipeline results`: prints the items that have left a run, or copies them to a directory.
 
 use super::copy::CopyOptions;
+use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, write_out};
 use crate::view::List;
 use clap::Args;
 use futures::TryStreamExt as _;
-use quorate_core::runtime::Settings;
 use quorate_work_queue::{ItemView, Run, RunState};
 use serde_json::json;
 
@@ -23,18 +23,19 @@ pub(crate) struct Results {
 
 impl Results {
     /// Prints or copies the results so far, and then fails unless the run was completed.
-    pub(crate) async fn run(&self, run: &Run, settings: &Settings, output: Output) -> Outcome {
+    pub(crate) async fn run(&self, to: &Connection, run: &Run, output: Output) -> Outcome {
         let state = run.view().await?.state;
-        let items: Vec<ItemView> = run.results().try_collect().await?;
+        let items = || run.results().try_collect::<Vec<ItemView>>();
         if self.copy.to.is_some() {
-            let files = self.copy.copy(&items, settings, output).await?;
+            let files = self.copy.deliver(to, run, None, output).await?;
             output.print_document(&json!({"files": files}))?;
         } else if self.lines {
-            items
+            items()
+                .await?
                 .iter()
                 .try_for_each(|it| write_out(&[&it.item.payload[..], b"\n"].concat()))?;
         } else {
-            output.print(&List(items))?;
+            output.print(&List(items().await?))?;
         }
         if state != RunState::Completed {
             let text = format!("run {} is {state}, so results may be missing", run.id());

@@ -3,6 +3,7 @@
 mod backup;
 mod batch;
 mod blobs;
+mod clean;
 mod cluster;
 mod election;
 mod job;
@@ -17,6 +18,7 @@ mod worker;
 pub(crate) use backup::{BackupDocument, NewClusterDocument, SurvivorDocument};
 pub(crate) use batch::{bar_line, total};
 pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, QUOTA_REMEDY};
+pub(crate) use clean::Cleaned;
 pub(crate) use cluster::{ClusterDocument, DiskRow, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
 pub(crate) use pipeline::{RunReport, log_line, nodes, run_line, stage_table};

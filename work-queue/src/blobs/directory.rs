@@ -30,7 +30,7 @@ struct Directory {
 
 /// Opens a directory and checks that it can be written to. Creates it if it does not exist.
 pub(super) fn create(root: &Path) -> Result<Arc<dyn Store>, BlobError> {
-    let opened = Dir::open(root).and_then(|dir| probe(&dir));
+    let opened = Dir::open(root).and_then(|dir| probe(&dir, root));
     match opened.and_then(|()| root.canonicalize()) {
         Ok(root) => Ok(Arc::new(Directory { root })),
         Err(error) => Err(unusable(root, error)),
@@ -80,7 +80,7 @@ impl Store for Directory {
 
     async fn check(&self) -> Result<(), BlobError> {
         let root = self.root.clone();
-        let checked = blocking(move || probe(&Dir::existing(&root)?)).await;
+        let checked = blocking(move || probe(&Dir::existing(&root)?, &root)).await;
         checked.map_err(|error| unusable(&self.root, error))
     }
 
@@ -215,7 +215,26 @@ fn unusable(root: &Path, error: io::Error) -> BlobError {
     BlobError::Unusable { path, error }
 }
 
-/// Fails if a directory is read-only.
-fn probe(dir: &Dir) -> io::Result<()> {
+/// Fails if a directory is read-only. A kill cannot leave a file without a name behind, but not each file system has those.
+fn probe(dir: &Dir, path: &Path) -> io::Result<()> {
+    if takes_unnamed_file(path) {
+        return Ok(());
+    }
     dir.replace_file("probe").map(drop)
+}
+
+#[cfg(target_os = "linux")]
+fn takes_unnamed_file(dir: &Path) -> bool {
+    use rustix::fs::{Mode, OFlags, open};
+    open(
+        dir,
+        OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC,
+        Mode::WUSR,
+    )
+    .is_ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn takes_unnamed_file(_: &Path) -> bool {
+    false
 }

@@ -124,6 +124,7 @@ impl Session {
             b"1"
         );
         assert_eq!(self.run("pipeline delete idle --yes")["deleted"], true);
+        assert_eq!(self.run("pipeline clean p")["pipelines"], json!(["p"]));
         self.run("blobs gc --dry-run");
     }
 

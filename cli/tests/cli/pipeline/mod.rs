@@ -1,6 +1,7 @@
 //! Tests pipelines of shell commands, with real workers and a real server.
 
 mod choice;
+mod directory;
 mod docs;
 mod emit;
 mod files;
