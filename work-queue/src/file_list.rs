@@ -28,6 +28,20 @@ const BYTES_MAX: u64 = 128 << 20;
 /// Number of files of a job that are transferred at the same time, which hides the latency of a bucket or a disk.
 pub(crate) const TRANSFERS_MAX: usize = 8;
 
+/// A file below `jobs/JOB/TOKEN.tree/NUMBER/` is a part of a *tree*: its readers receive it under its path below that directory.
+pub(crate) const TREE: &str = ".tree";
+
+/// Splits the name of a file in a tree into the directory of the tree, and a path that cannot leave a directory.
+pub(crate) fn tree_path(name: &str) -> Option<(&str, &str)> {
+    let parts = Vec::from_iter(name.strip_prefix(OWN)?.splitn(6, '/'));
+    let [_, "jobs", _, token, _, path] = parts[..] else {
+        return None;
+    };
+    let is_plain =
+        !path.contains('\0') && !path.split('/').any(|part| matches!(part, "" | "." | ".."));
+    (token.ends_with(TREE) && is_plain).then(|| name.split_at(name.len() - path.len()))
+}
+
 /// Whether a name in the store is the reference to a list.
 pub(crate) fn is_list(name: &str) -> bool {
     let Some(own) = name.strip_prefix(OWN) else {
@@ -144,7 +158,7 @@ impl FileList {
     }
 }
 
-/// Copies a file to `DIR/INDEX/NAME`.
+/// Copies a file to `DIR/INDEX/NAME`. The files of a tree are copied to a new tree in the same folder instead.
 async fn copy(
     blobs: &Blobs,
     dir: &str,
@@ -152,7 +166,16 @@ async fn copy(
     file: Blob,
 ) -> Result<(usize, Blob), BlobError> {
     let name = file.uri.rsplit('/').next().unwrap_or_default();
-    let name = format!("{dir}/{index}/{name}");
+    let name = match (tree_path(&file.uri), dir.rsplit_once(".files/")) {
+        (Some((tree, path)), Some((attempt, unique))) => {
+            let hash = Sha256::new()
+                .chain_update(unique)
+                .chain_update(tree)
+                .finalize();
+            format!("{attempt}{TREE}/{}/{path}", hex(&hash[..8]))
+        }
+        _ => format!("{dir}/{index}/{name}"),
+    };
     let Content { size, stream } = blobs.read(&file.uri).await?;
     let source = Source::new(stream, Some(size)).expecting(file);
     Ok((index, blobs.write(&name, source).await?))
@@ -279,6 +302,16 @@ mod tests {
         std::fs::write(path, encode(&files[..1])).unwrap();
         let damaged = blobs.expand(&first).await;
         assert!(matches!(damaged, Err(BlobError::Damaged { .. })));
+    }
+
+    #[tokio::test]
+    async fn the_copy_of_a_file_in_a_tree_keeps_its_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = open(&dir);
+        let names = [1, 2].map(|token| format!("{}{TREE}/0/a/b", attempt(token)));
+        let all = blobs.expand(&store(&blobs, &names).await.0).await.unwrap();
+        assert_eq!(tree_path(&all[1].uri).unwrap().1, "a/b");
+        assert_eq!(Folder::of(&all[1].uri), Folder::of(&names[0]));
     }
 
     #[test]

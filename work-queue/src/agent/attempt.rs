@@ -1,13 +1,15 @@
 //! One attempt to run a job with a command, from its input files to its outcome.
 
+use super::cache::KeyedJob;
 use super::checkpoint::{self, Checkpoints};
 use super::config::ShutdownTimes;
 use super::display::Entry;
 use super::emit::Emitter;
-use super::files::{self, io_failure};
-use super::process::Process;
+use super::files::{self, Layout, io_failure};
+use super::process::{Process, Variables};
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
+use super::scripts::Script;
 use super::setup::Setup;
 use super::workdir::{AttemptDir, OUTPUT};
 use super::{manifest, stage};
@@ -16,6 +18,7 @@ use crate::file_io::blocking;
 use crate::machine::{Blob, Failure, Lease, Settlement, StageKind, limits};
 use crate::queue::Queue;
 use crate::worker::{Context, StopReason};
+use bytes::Bytes;
 use futures::FutureExt as _;
 use quorate_core::lock;
 use quorate_core::supervisor::Exit;
@@ -46,6 +49,10 @@ pub(super) struct Attempt<'a> {
     pub(super) entry: &'a Entry<'a>,
     pub(super) lease: &'a Lease,
     pub(super) context: &'a Context,
+    /// The scripts that the command names by relative paths.
+    pub(super) scripts: &'a [Script],
+    /// `None` unless the job belongs to a pipeline of edition 2.
+    pub(super) keyed: Option<&'a KeyedJob>,
 }
 
 /// Returns a function that prefixes the error of a failure with the step that failed.
@@ -62,10 +69,31 @@ fn cannot_start(step: &str) -> impl FnOnce(Failure) -> Failure {
     move |failure| failed_step(step)(failure).uncounted()
 }
 
-impl Attempt<'_> {
+/// Runs a transfer to or from the blob store. If the store is a bucket, the elapsed time is reported as progress, so that a
+/// slow or failing store does not make the attempt count as stalled. The requests to a bucket have their own time limits.
+pub(super) async fn transfer<T>(
+    blobs: Option<&Blobs>,
+    context: &Context,
+    mut work: impl Future<Output = T> + Unpin,
+) -> T {
+    let (has_bucket, begin) = (
+        blobs.is_some_and(|blobs| blobs.root().is_none()),
+        Instant::now(),
+    );
+    loop {
+        tokio::select! {
+            result = &mut work => return result,
+            () = tokio::time::sleep(PROGRESS_EVERY), if has_bucket => {
+                context.progress(begin.elapsed().as_secs_f64(), 0.0, "s", "waiting for the blob store");
+            }
+        }
+    }
+}
+
+impl<'a> Attempt<'a> {
     pub(super) async fn run(&self) -> Result<Settlement, Failure> {
         let agent = &self.setup.dir;
-        let dir = AttemptDir::create(agent, self.lease)
+        let dir = AttemptDir::create(agent, self.lease, self.scripts)
             .map_err(io_failure(&agent.path().to_string_lossy()))
             .map_err(cannot_start("cannot create the work directory"))?;
         let result = self.run_in(&dir).await;
@@ -74,7 +102,7 @@ impl Attempt<'_> {
     }
 
     async fn run_in(&self, dir: &AttemptDir) -> Result<Settlement, Failure> {
-        let prefix = tokio::select! {
+        let (prefix, env) = tokio::select! {
             prepared = self.transfer(self.prepare(dir)) => prepared?,
             () = self.context.cancelled() => return Ok(Settlement::Release),
         };
@@ -82,12 +110,14 @@ impl Attempt<'_> {
             Some(_) => Checkpoints::new(&dir.dir, &prefix).await,
             None => Checkpoints::empty(&dir.dir, &prefix),
         };
+        checkpoints.key = self.keyed.map(KeyedJob::checkpoint_key);
         let emitter =
             Emitter::new(self, dir, &prefix).map_err(cannot_start("cannot watch for items"))?;
-        let mut process = Process::start(self.setup, dir, self.lease, self.context.run_until())
-            .await
-            .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
-            .map_err(cannot_start("cannot start the command"))?;
+        let mut process =
+            Process::start(self.setup, dir, self.lease, env, self.context.run_until())
+                .await
+                .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
+                .map_err(cannot_start("cannot start the command"))?;
         let (succeeded, can_emit) = (CancellationToken::new(), emitter.is_some());
         let emitting = async {
             match emitter {
@@ -158,7 +188,14 @@ impl Attempt<'_> {
             // The next stage receives a large result as a file, whether or not this worker has a blob store.
             let result_max =
                 stage.map_or(self.queue.inline_bytes_max(), |_| limits::RESULT_BYTES_MAX);
-            let stored = files::store_folder(blobs.as_ref(), &dir.dir, OUTPUT, &prefix, result_max);
+            let stored = files::store_folder(
+                blobs.as_ref(),
+                &dir.dir,
+                OUTPUT,
+                &prefix,
+                self.layout(&prefix),
+                result_max,
+            );
             let stored = self.transfer(stored).await;
             let mut outcome = stored.map_err(failed_step("cannot store the outputs"))?;
             if let Some(stdout) = process.result()
@@ -195,27 +232,21 @@ impl Attempt<'_> {
         stored.map(Box::new).map_err(warn).ok()
     }
 
-    /// Runs a transfer to or from the blob store. If the store is a bucket, the elapsed time is reported as progress, so that a
-    /// slow or failing store does not make the attempt count as stalled. The requests to a bucket have their own time limits.
-    async fn transfer<T>(&self, transfer: impl Future<Output = T>) -> T {
-        let has_bucket = self
-            .setup
-            .blobs
-            .as_ref()
-            .is_some_and(|blobs| blobs.root().is_none());
-        let (mut transfer, begin) = (Box::pin(transfer), Instant::now());
-        loop {
-            tokio::select! {
-                result = &mut transfer => return result,
-                () = tokio::time::sleep(PROGRESS_EVERY), if has_bucket => {
-                    self.context.progress(begin.elapsed().as_secs_f64(), 0.0, "s", "waiting for the blob store");
-                }
-            }
+    async fn transfer<T>(&self, work: impl Future<Output = T>) -> T {
+        transfer(self.setup.blobs.as_ref(), self.context, Box::pin(work)).await
+    }
+
+    /// Returns the layout of the outputs, for an attempt that stores its files under `prefix`.
+    pub(super) fn layout(&self, prefix: &'a str) -> Layout<'a> {
+        let (stage, warning) = (self.lease.stage.as_deref(), &self.setup.flattened);
+        match self.keyed {
+            Some(_) => Layout::Tree(prefix, 0),
+            None => Layout::Flat(stage.map(|stage| (&stage.name, warning))),
         }
     }
 
-    /// Fetches the files of the attempt, and returns the prefix for the files that it stores.
-    async fn prepare(&self, dir: &AttemptDir) -> Result<String, Failure> {
+    /// Fetches the files of the attempt. Returns the prefix for the files that it stores, and the variables of edition 2.
+    async fn prepare(&self, dir: &AttemptDir) -> Result<(String, Variables), Failure> {
         let blobs = self.setup.blobs.as_ref();
         let mut prefix = String::new();
         if let Some(blobs) = blobs {
@@ -231,7 +262,7 @@ impl Attempt<'_> {
             let folder = folder.map_err(cannot_start("cannot use the blob store"))?;
             prefix = files::prefix(&folder, self.lease);
         }
-        files::fetch_inputs(blobs, &self.lease.inputs, &dir.dir)
+        let input = files::fetch_inputs(blobs, &self.lease.inputs, &dir.dir)
             .await
             .map_err(cannot_start("cannot fetch the inputs"))?;
         let children_from = blobs.filter(|_| self.setup.config.fetch_children);
@@ -252,7 +283,15 @@ impl Attempt<'_> {
                 .await
                 .map_err(cannot_start("cannot restore the checkpoint"))?;
         }
-        Ok(prefix)
+        let Some(job) = self.keyed else {
+            return Ok((prefix, Vec::new()));
+        };
+        let input = input.map(|path| dir.path().join(path));
+        let env = Box::pin(job.prepare(self.setup, self.lease, input)).await;
+        Ok((
+            prefix,
+            env.map_err(cannot_start("cannot fetch the declared files"))?,
+        ))
     }
 
     /// Waits for the exit of the command. Meanwhile reports its progress and saves its checkpoints. Returns `None` if the
@@ -336,16 +375,24 @@ impl Attempt<'_> {
         let saved = match checkpoints.changed(self.setup.blobs.as_ref(), last).await {
             Ok(None) => return,
             Ok(Some(data)) => self
-                .context
-                .checkpoint(data)
+                .send_checkpoint(data)
                 .await
-                .map(|()| checkpoints.confirm())
-                .map_err(|e| e.to_string()),
+                .map(|()| checkpoints.confirm()),
             Err(failure) => Err(failure.error.to_string()),
         };
         if let Err(error) = saved {
             tracing::warn!(queue = %self.lease.queue, job = %self.lease.job, %error, "the checkpoint was not saved");
         }
+    }
+
+    async fn send_checkpoint(&self, data: Bytes) -> Result<(), String> {
+        if let Some(job) = self.keyed {
+            job.check_unchanged().await?;
+        }
+        self.context
+            .checkpoint(data)
+            .await
+            .map_err(|error| error.to_string())
     }
 }
 

@@ -29,6 +29,9 @@ const UNFINISHED: [&str; 2] = [".tmp", ".part"];
 struct Packed {
     version: u32,
     files: Vec<PackedFile>,
+    /// In edition 2 of pipelines: the key of the job that has written the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,6 +64,8 @@ pub(crate) struct Checkpoints {
     unconfirmed: Option<(Vec<LocalFile>, Bytes)>,
     /// Counts the calls of `pack`, so that each stores its blobs under new names.
     number: u32,
+    /// The key with which the checkpoints are marked, see [`has_key`].
+    pub(super) key: Option<String>,
 }
 
 impl Checkpoints {
@@ -83,6 +88,7 @@ impl Checkpoints {
             saved: Vec::new(),
             unconfirmed: None,
             number: 0,
+            key: None,
         }
     }
 
@@ -127,6 +133,7 @@ impl Checkpoints {
         let mut packed = Packed {
             version: VERSION,
             files: Vec::with_capacity(files.len()),
+            key: self.key.clone(),
         };
         let mut left = blobs.map_or(WITHOUT_STORE_BYTES_MAX, |_| INLINE_BYTES_MAX);
         for LocalFile { name, .. } in files {
@@ -153,6 +160,11 @@ async fn finished_files(dir: &Dir) -> Result<Vec<LocalFile>, Failure> {
     let mut files = list(dir, CHECKPOINT, FILES_MAX).await?;
     files.retain(|file| !UNFINISHED.iter().any(|end| file.name.ends_with(end)));
     Ok(files)
+}
+
+/// Whether a checkpoint was written under this key. Any other one contains the work of another command, script or parameter.
+pub(super) fn has_key(data: &[u8], key: &str) -> bool {
+    serde_json::from_slice::<Packed>(data).is_ok_and(|packed| packed.key.as_deref() == Some(key))
 }
 
 /// Restores the checkpoint of an earlier attempt in the directory of this one. A checkpoint in another format, for example

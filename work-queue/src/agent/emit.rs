@@ -8,7 +8,8 @@
 //! An entry that was written in place stays one of the others if a rename replaces it.
 
 use super::attempt::Attempt;
-use super::files::{self, io_failure};
+use super::cache::entry::Recorder;
+use super::files::{self, BYTE_ORDER_MARK, Layout, io_failure};
 use super::workdir::{AttemptDir, EMIT, ITEMS};
 use crate::blobs::Blobs;
 use crate::dir::Dir;
@@ -40,14 +41,17 @@ pub(super) struct Outbox<'a> {
     next: u32,
     /// The number of items of earlier attempts.
     emitted: u32,
+    /// Receives all items for the cache, including those that are not sent.
+    recorder: Option<&'a Recorder>,
 }
 
 impl<'a> Outbox<'a> {
-    pub(super) fn new(context: &'a Context, emitted: u32) -> Self {
+    pub(super) fn new(context: &'a Context, emitted: u32, recorder: Option<&'a Recorder>) -> Self {
         Self {
             context,
             next: 0,
             emitted,
+            recorder,
         }
     }
 
@@ -59,7 +63,11 @@ impl<'a> Outbox<'a> {
         skipped as usize
     }
 
-    async fn send(&mut self, items: Vec<Item>) -> Result<(), Failure> {
+    async fn send(&mut self, mut items: Vec<Item>) -> Result<(), Failure> {
+        if let Some(recorder) = self.recorder {
+            recorder.record(&items);
+        }
+        items.drain(..self.skip(items.len()));
         let first = self.next;
         self.next = first.saturating_add(items.len().try_into().unwrap_or(u32::MAX));
         if items.is_empty() {
@@ -86,9 +94,10 @@ impl<'a> Outbox<'a> {
             last => last.map_or(0, |last| last + 1),
         };
         let lines = text[..end].split(|byte| *byte == b'\n');
-        let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-        let lines = Vec::from_iter(lines.filter(|line| !line.trim_ascii().is_empty()));
-        let items = Vec::from_iter(lines[self.skip(lines.len())..].iter().map(|line| Item {
+        let lines = lines
+            .map(line_content)
+            .filter(|line| !line.trim_ascii().is_empty());
+        let items = Vec::from_iter(lines.map(|line| Item {
             payload: Bytes::copy_from_slice(line),
             payload_is_json: serde_json::from_slice::<&serde_json::value::RawValue>(line).is_ok(),
             ..Item::default()
@@ -104,12 +113,21 @@ impl<'a> Outbox<'a> {
     }
 }
 
+/// Removes a carriage return, and byte order marks. Any line can begin with them if the command concatenates files.
+fn line_content(mut line: &[u8]) -> &[u8] {
+    while let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK.as_bytes()) {
+        line = rest;
+    }
+    line.strip_suffix(b"\r").unwrap_or(line)
+}
+
 /// The emit file and the items directory of an attempt.
 pub(super) struct Emitter<'a> {
     outbox: Outbox<'a>,
     dir: Dir,
     blobs: Option<Blobs>,
     prefix: &'a str,
+    layout: Layout<'a>,
     renamed: Watch<'a>,
     /// The entries that were emitted.
     names: BTreeSet<Vec<u8>>,
@@ -139,7 +157,12 @@ impl<'a> Emitter<'a> {
         dir.dir.create_dir(ITEMS).map_err(io_failure(ITEMS))?;
         let renamed = attempt.setup.renames.watch(&dir.path().join(ITEMS));
         Ok(Some(Self {
-            outbox: Outbox::new(attempt.context, stage.emitted),
+            outbox: Outbox::new(
+                attempt.context,
+                stage.emitted,
+                attempt.keyed.and_then(|job| job.recorder.as_ref()),
+            ),
+            layout: attempt.layout(prefix),
             dir: dir.dir.clone(),
             blobs: attempt.setup.blobs.as_ref().map(Blobs::with_long_retries),
             prefix,
@@ -246,13 +269,15 @@ impl<'a> Emitter<'a> {
                 )));
             }
         }
-        names.drain(..self.outbox.skip(names.len()));
+        // The record needs the files of this attempt, because an earlier one may have had another key.
+        if self.outbox.recorder.is_none() {
+            names.drain(..self.outbox.skip(names.len()));
+        }
         let (blobs, dir, prefix) = (self.blobs.as_ref(), &self.dir, self.prefix);
-        let stored = Vec::from_iter(
-            names
-                .into_iter()
-                .map(|name| store(blobs, dir, prefix, name)),
-        );
+        let mut stored = Vec::with_capacity(names.len());
+        for (index, name) in (u64::from(self.outbox.next)..).zip(names) {
+            stored.push(store(blobs, dir, prefix, self.layout.of_item(index), name));
+        }
         let mut stored = stream::iter(stored)
             .buffered(UPLOADS_MAX)
             .try_ready_chunks(UPLOADS_MAX);
@@ -268,6 +293,7 @@ async fn store(
     blobs: Option<&Blobs>,
     dir: &Dir,
     prefix: &str,
+    layout: Layout<'_>,
     name: Vec<u8>,
 ) -> Result<Item, Failure> {
     let Ok(name) = String::from_utf8(name) else {
@@ -283,7 +309,7 @@ async fn store(
     };
     if dir.dir(&folder).is_ok() {
         let result_max = limits::RESULT_BYTES_MAX;
-        let stored = files::store_folder(blobs, dir, &folder, &prefix, result_max).await?;
+        let stored = files::store_folder(blobs, dir, &folder, &prefix, layout, result_max).await?;
         item.inputs = stored.outputs;
         if !stored.result.is_empty() {
             item.payload = stored.result;

@@ -1,16 +1,19 @@
 //! Handles one leased job: runs the command or calls the endpoint, and shows the job on the display.
 
-use super::attempt::Attempt;
-use super::display::ProgressDisplay;
+use super::attempt::{Attempt, transfer};
+use super::cache::{Cache, Decision, KeyedJob};
+use super::display::{Entry, ProgressDisplay};
 use super::files::name_blob_setting;
 use super::http::Endpoint;
+use super::scripts::{ScriptHashes, Scripts};
 use super::setup::Setup;
-use super::{Config, JobExecutor, StartError};
+use super::{Config, JobExecutor, StartError, checkpoint, stage};
 use crate::blobs::{BlobError, Blobs, is_value, is_value_or_command_result};
-use crate::machine::{Lease, Settlement};
+use crate::machine::{Failure, Lease, Settlement};
 use crate::queue::Queue;
 use crate::worker::{Context, Handler};
 use async_trait::async_trait;
+use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct JobHandler {
     pub(super) queue: Queue,
     runner: Runner,
+    cache: Box<Cache>,
     display: Arc<ProgressDisplay>,
 }
 
@@ -27,15 +31,17 @@ enum Runner {
 }
 
 impl JobHandler {
+    /// The relative paths in the command start at `dir`.
     pub(super) async fn new(
         queue: &Queue,
         config: &Config,
+        dir: &Path,
         display: Arc<ProgressDisplay>,
         shutdown: &CancellationToken,
     ) -> Result<Self, StartError> {
         let runner = match &config.task {
             JobExecutor::Http(url) => Runner::Http(Box::new(Endpoint::new(url)?)),
-            JobExecutor::Command(argv) => Runner::Command(Box::new(Setup::new(config, argv)?)),
+            JobExecutor::Command(argv) => Runner::Command(Box::new(Setup::new(config, argv, dir)?)),
         };
         let blobs = match &runner {
             Runner::Command(setup) => setup.blobs.clone(),
@@ -49,11 +55,91 @@ impl JobHandler {
             }
         }
         let queue = blobs.map_or_else(|| queue.clone(), |blobs| queue.clone().blobs(blobs));
+        let command: Vec<String> = match &config.task {
+            JobExecutor::Command(argv) => argv
+                .iter()
+                .map(|word| word.to_string_lossy().into_owned())
+                .collect(),
+            JobExecutor::Http(_) => Vec::new(),
+        };
+        let hashes = ScriptHashes::new(Scripts::new(&command, dir, &config.env));
         Ok(Self {
+            cache: Box::new(Cache::new(queue.clone(), config.clone(), hashes)),
             queue,
             runner,
             display,
         })
+    }
+
+    /// Runs a job, unless the cache of its pipeline has its result.
+    async fn run(
+        &self,
+        lease: &mut Lease,
+        entry: &Entry<'_>,
+        context: &Context,
+    ) -> Result<Settlement, Failure> {
+        let info = match &lease.stage {
+            Some(info) if stage::is_edition_2(lease) => info.clone(),
+            _ => return self.execute(lease, None, entry, context).await,
+        };
+        let blobs = self.queue.required_blobs().ok();
+        let deciding = transfer(
+            blobs,
+            context,
+            Box::pin(self.cache.decide(lease, &info, context)),
+        );
+        let decision = tokio::select! {
+            biased;
+            () = context.cancelled() => return Ok(Settlement::Release),
+            decision = deciding => decision?,
+        };
+        let job = match decision {
+            Decision::Reuse(done) => return Ok(Settlement::Complete(done)),
+            Decision::Run(_) if context.is_cancelled() => return Ok(Settlement::Release),
+            Decision::Run(job) => job,
+        };
+        lease
+            .checkpoint
+            .take_if(|data| !checkpoint::has_key(data, &job.checkpoint_key()));
+        let mut settlement = self
+            .execute(lease, Some(job.as_ref()), entry, context)
+            .await?;
+        if let Settlement::Complete(done) = &mut settlement {
+            let note = transfer(blobs, context, Box::pin(job.note(&self.queue, lease))).await;
+            done.cache = Some(Box::new(note));
+        }
+        Ok(settlement)
+    }
+
+    async fn execute(
+        &self,
+        lease: &Lease,
+        keyed: Option<&KeyedJob>,
+        entry: &Entry<'_>,
+        context: &Context,
+    ) -> Result<Settlement, Failure> {
+        match &self.runner {
+            Runner::Command(setup) => {
+                let scripts = match lease.stage {
+                    Some(_) => self.cache.hashes.scripts.to_place(keyed.is_some()).await,
+                    None => Vec::new(),
+                };
+                let attempt = Attempt {
+                    setup,
+                    queue: &self.queue,
+                    entry,
+                    lease,
+                    context,
+                    scripts: &scripts,
+                    keyed,
+                };
+                Box::pin(attempt.run()).await
+            }
+            Runner::Http(endpoint) => {
+                let recorder = keyed.and_then(|job| job.recorder.as_ref());
+                endpoint.call(&self.queue, lease, context, recorder).await
+            }
+        }
     }
 }
 
@@ -67,19 +153,9 @@ impl Handler for JobHandler {
         };
         let loaded = self.queue.load_payload(&mut lease, is_payload).await;
         let entry = self.display.begin(context.slot(), &lease);
-        let result = match (loaded, &self.runner) {
-            (Err(failure), _) => Err(name_blob_setting(failure)),
-            (Ok(()), Runner::Command(setup)) => {
-                let attempt = Attempt {
-                    setup,
-                    queue: &self.queue,
-                    entry: &entry,
-                    lease: &lease,
-                    context: &context,
-                };
-                Box::pin(attempt.run()).await
-            }
-            (Ok(()), Runner::Http(endpoint)) => endpoint.call(&self.queue, &lease, &context).await,
+        let result = match loaded {
+            Ok(()) => self.run(&mut lease, &entry, &context).await,
+            Err(failure) => Err(name_blob_setting(failure)),
         };
         let settlement = result.unwrap_or_else(Settlement::Fail);
         entry.end(&settlement, &context);

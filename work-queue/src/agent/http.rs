@@ -10,6 +10,7 @@
 //!
 //! The endpoint must be on this host, because the agent is a sidecar and not a gateway.
 
+use super::cache::entry::Recorder;
 use super::emit::Outbox;
 use super::files::{CAPTURED_BYTES_MAX, add_result, is_json};
 use super::{StartError, manifest, stage};
@@ -85,14 +86,15 @@ impl Endpoint {
     }
 
     /// Runs one job. If the job is asked to stop, its request is dropped, which closes the connection.
-    pub(crate) async fn call(
+    pub(super) async fn call(
         &self,
         queue: &Queue,
         lease: &Lease,
         context: &Context,
+        recorder: Option<&Recorder>,
     ) -> Result<Settlement, Failure> {
         let completion = tokio::select! {
-            completion = Box::pin(self.exchange(queue, lease, context)) => completion,
+            completion = Box::pin(self.exchange(queue, lease, context, recorder)) => completion,
             () = context.cancelled() => return Ok(Settlement::Release),
         };
         // The signal that stops this worker may have ended the application too.
@@ -110,6 +112,7 @@ impl Endpoint {
         queue: &Queue,
         lease: &Lease,
         context: &Context,
+        recorder: Option<&Recorder>,
     ) -> Result<Completion, CallError> {
         let (content_type, payload) = match &lease.stage {
             Some(stage) if stage.kind.combines() => (LINES, manifest::body(queue, lease).await?),
@@ -154,7 +157,7 @@ impl Endpoint {
             return Err(rejected(head.status, &head.headers, &body).into());
         }
         if let Some(stage) = lease.stage.as_ref().filter(|stage| stage.kind.emits()) {
-            let outbox = Outbox::new(context, stage.emitted);
+            let outbox = Outbox::new(context, stage.emitted, recorder);
             if has_type(&head.headers, LINES) {
                 return emit(body, outbox).await;
             }

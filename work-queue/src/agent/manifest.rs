@@ -76,7 +76,7 @@ struct ListedFile {
 }
 
 /// Returns the failure for a query. Lost data makes the job dead, because these attempts do not count and none can succeed.
-fn read_failure(problem: &str, error: &Error) -> Failure {
+pub(super) fn read_failure(problem: &str, error: &Error) -> Failure {
     Failure {
         retry: error.code != Code::DataLost,
         ..Failure::new(format!("{problem}: {error}"))
@@ -193,9 +193,13 @@ fn items(
     lease: &Lease,
 ) -> impl Stream<Item = Result<(u32, Item), Failure>> + Send + use<> {
     let items = queue.job_items(lease.job).zip(futures::stream::iter(0..));
-    items.map(|(view, index)| {
+    let hides_root = super::stage::is_edition_2(lease);
+    items.map(move |(view, index)| {
         let unreadable = |error: Error| read_failure("cannot read the items", &error).uncounted();
         let mut item = view.map_err(unreadable)?.item;
+        // The key in the cache does not cover this label.
+        item.labels
+            .retain(|label| !hides_root || *label.0 != *Item::INPUT_ROOT);
         if item.payload_is_json {
             item.payload = files::minified(&item.payload);
         }

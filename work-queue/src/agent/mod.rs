@@ -19,6 +19,7 @@
 //! | `WORK_JOB_ID`, `WORK_ATTEMPT`, `WORK_QUEUE`, `WORK_BATCH_ID`, `WORK_BATCH_INDEX` | IDs and numbers of the job; the last two only for jobs of batches |
 //! | `WORK_SCHEDULE`, `WORK_TICK` | for a job of a schedule: the name of the schedule and the time of the tick |
 //! | `WORK_RUN`, `WORK_STAGE`, `WORK_SHARD`, `WORK_EMIT_FILE`, `WORK_ROUTE_FILE` | for a job of a pipeline: see docs/pipelines.md |
+//! | `WORK_INPUT`, `WORK_INPUT_STEM`, `WORK_ORIGIN_STEM`, `WORK_PARAM_NAME`, `WORK_FILES_DIR` | for a job of a pipeline in edition 2: see docs/pipelines.md |
 //! | `TRACEPARENT` | W3C trace context of the attempt or of the enqueuer, if any |
 //!
 //! Exit code 0 completes the job, 75 means that it cannot run now, and 65 that no attempt can succeed. Any other exit is a
@@ -37,23 +38,29 @@
 //! exit code is.
 
 mod attempt;
+mod cache;
 mod checkpoint;
 mod config;
+mod declared;
 mod display;
 mod emit;
 mod error;
 mod files;
+mod forecast;
 mod handler;
 mod helper;
 mod http;
 mod manifest;
 mod output;
 mod pipeline;
+pub mod planted;
 mod process;
 mod progress;
 mod quarantine;
+mod scripts;
 mod setup;
 mod stage;
+mod stamp;
 mod user;
 mod workdir;
 
@@ -61,13 +68,15 @@ pub use checkpoint::restore_checkpoint;
 pub use config::{Config, JobExecutor, StdoutUse};
 pub use display::DisplayMode;
 pub use error::StartError;
-pub use files::output_names;
+pub use files::{is_flattened, output_names, output_paths};
+pub use forecast::{Forecast, StageForecast};
 pub use output::OutputObserver;
 pub use pipeline::run_stages;
 // For the fuzzer.
 #[doc(hidden)]
 pub use progress::parse::Parser as ProgressParser;
 pub use quorate_core::supervisor::{self, Helper};
+pub use scripts::{script_paths, undeclared_files};
 pub use user::User;
 
 use crate::queue::Queue;
@@ -75,6 +84,7 @@ use crate::worker::{Handler, Worker, WorkerReport};
 use config::{STOP_MARGIN, ShutdownTimes};
 use display::ProgressDisplay;
 use handler::JobHandler;
+use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +96,7 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<WorkerReport, StartError> {
     let display = Arc::new(ProgressDisplay::new(config.display));
-    let handler = JobHandler::new(queue, &config, display, &shutdown).await?;
+    let handler = JobHandler::new(queue, &config, Path::new(""), display, &shutdown).await?;
     serve(&handler.queue.clone(), config, Arc::new(handler), shutdown).await
 }
 

@@ -2,6 +2,7 @@
 //! definition that the cluster stores.
 
 use super::display::ProgressDisplay;
+use super::scripts::Scripts;
 use super::{Config, JobExecutor, JobHandler, StartError, serve};
 use crate::machine::{
     Failure, Lease, PipelineSpec, PipelineView, Resources, RunId, Settlement, Stage, limits,
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Runs the stages `names` of a checked definition, or all that have a command or an endpoint, like [`run`](super::run). Each
 /// queue has `config.slots` slots. `config.provides` adds to the resources that the stages need, or replaces them by name. The
-/// relative path of a program starts at `dir`.
+/// relative path of a program or a script starts at `dir`.
 pub async fn run_stages(
     queue: &Queue,
     (pipeline, spec, dir): (&Name, &PipelineSpec, &Path),
@@ -37,15 +38,15 @@ pub async fn run_stages(
     for &stage in &stages {
         config.task = match &stage.http {
             Some(url) => JobExecutor::Http(url.clone()),
-            None => {
-                let mut argv = Vec::from_iter(stage.command.iter().map(OsString::from));
-                if stage.command[0].contains('/') {
-                    argv[0] = dir.join(&argv[0]).into();
-                }
-                JobExecutor::Command(argv)
-            }
+            None => JobExecutor::Command(stage.command.iter().map(OsString::from).collect()),
         };
-        let handler = JobHandler::new(queue, &config, Arc::clone(&display), &shutdown).await;
+        if let Some(problem) = Scripts::new(&stage.command, dir, &config.env).problem() {
+            if spec.is_edition_2() {
+                return Err(Error::invalid(format!("stage {}: {problem}", stage.name)).into());
+            }
+            tracing::warn!(stage = %stage.name, "{problem}");
+        }
+        let handler = JobHandler::new(queue, &config, dir, Arc::clone(&display), &shutdown).await;
         let handler =
             handler.map_err(|error| Error::invalid(format!("stage {}: {error}", stage.name)))?;
         queues.extend(stage.queue.iter().map(|name| (name, handler.queue.clone())));
@@ -262,7 +263,7 @@ mod tests {
         let config = Config::new("q", JobExecutor::Http("http://localhost".into()));
         let display = Arc::new(ProgressDisplay::new(crate::agent::DisplayMode::Off));
         let shutdown = CancellationToken::new();
-        let handler = JobHandler::new(&queue, &config, display, &shutdown).await;
+        let handler = JobHandler::new(&queue, &config, Path::new(""), display, &shutdown).await;
         let own = VersionCheck {
             handler: handler.unwrap(),
             stage: stage("old"),

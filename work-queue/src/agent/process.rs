@@ -12,6 +12,7 @@ use quorate_core::supervisor::{Exit, Isolation, Supervised, script};
 use quorate_core::types::MonoInstant;
 use rustix::process::Uid;
 use std::collections::VecDeque;
+use std::ffi::OsString;
 use std::io;
 use std::pin::pin;
 use std::process::Stdio;
@@ -32,6 +33,9 @@ const LATE_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of the log of an attempt. If the output is longer, its last bytes are kept.
 const LOG_BYTES_MAX: usize = 1 << 20;
 
+/// The variables that edition 2 of pipelines adds for a job.
+pub(super) type Variables = Vec<(String, OsString)>;
+
 /// A running command. All its processes are killed on drop.
 #[derive(Debug)]
 pub(crate) struct Process {
@@ -49,6 +53,7 @@ impl Process {
         setup: &Setup,
         dir: &AttemptDir,
         lease: &Lease,
+        env: Variables,
         deadline: MonoInstant,
     ) -> io::Result<Self> {
         let (config, isolation) = (&setup.config, setup.isolation());
@@ -80,7 +85,10 @@ impl Process {
         #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
         std::hint::black_box(nix::libc::posix_spawn_file_actions_addchdir_np as *const ());
         command.current_dir(dir.path());
-        command.envs(setup.env.iter().cloned()).envs(dir.env(lease));
+        command
+            .envs(setup.env.iter().cloned())
+            .envs(dir.env(lease))
+            .envs(env);
         match (stdout, &result) {
             (Some(StdoutUse::Log), _) => match copy("stdout") {
                 None => command.stdout(Stdio::inherit()),

@@ -1,5 +1,6 @@
 //! Prepares everything that the attempts of a command share, so that a wrong configuration fails before any job is leased.
 
+use super::declared::DeclaredFiles;
 use super::workdir::AgentDir;
 use super::{Config, StartError, User};
 use crate::blobs::Blobs;
@@ -9,6 +10,7 @@ use quorate_core::system::Renames;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 /// State that all attempts of a command share.
 #[derive(Debug)]
@@ -21,12 +23,19 @@ pub(super) struct Setup {
     pub(super) dir: AgentDir,
     pub(super) blobs: Option<Blobs>,
     pub(super) renames: Renames,
+    pub(super) declared: DeclaredFiles,
+    /// The warning that edition 1 flattens directories.
+    pub(super) flattened: Once,
 }
 
 impl Setup {
-    pub(super) fn new(config: &Config, argv: &[OsString]) -> Result<Self, StartError> {
+    /// The relative path of the program starts at `dir`.
+    pub(super) fn new(config: &Config, argv: &[OsString], dir: &Path) -> Result<Self, StartError> {
         let (command, args) = argv.split_first().ok_or(StartError::EmptyCommand)?;
-        let program = find(command)?;
+        let program = match command.as_encoded_bytes().contains(&b'/') {
+            true => find(dir.join(command).as_os_str())?,
+            false => find(command)?,
+        };
         script::check(program.as_os_str()).map_err(|error| {
             let detail = format!("cannot start {}: {error}", program.display());
             Error::new(Code::InvalidArgument, detail)
@@ -47,6 +56,8 @@ impl Setup {
             dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
             blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
             renames: Renames::default(),
+            declared: DeclaredFiles::default(),
+            flattened: Once::new(),
             config: config.clone(),
         })
     }

@@ -1,12 +1,20 @@
 //! The decisions of filters and splitters.
 
-use super::files::{self, io_failure};
+use super::files::{self, BYTE_ORDER_MARK, io_failure};
 use super::workdir::{AttemptDir, ROUTE};
-use crate::machine::{Failure, Handover, StageInfo, StageKind, limits};
+use crate::machine::{Failure, Handover, Lease, StageInfo, StageKind, limits};
 use quorate_core::supervisor::Exit;
 
 /// The exit code with which a filter drops its item by default. `grep` and `test` use it for "no".
 const EXIT_DROP: u32 = 1;
+
+/// Whether a job belongs to a pipeline of edition 2.
+pub(super) fn is_edition_2(lease: &Lease) -> bool {
+    lease
+        .stage
+        .as_ref()
+        .is_some_and(|stage| stage.edition >= Some(2))
+}
 
 /// Returns the decision of a stage that chooses no routes.
 pub(super) fn drop_if(drop: bool) -> Handover {
@@ -34,6 +42,21 @@ pub(super) async fn read_routes(dir: &AttemptDir) -> Result<Handover, Failure> {
 /// Returns the decision of a splitter that has written one route per line. An item without a route is dropped.
 pub(super) fn routes(text: &[u8]) -> Handover {
     let text = String::from_utf8_lossy(text);
-    let routes = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    crate::pipeline::handover_to(routes)
+    let routes = text
+        .lines()
+        .map(|line| line.trim_start_matches(BYTE_ORDER_MARK).trim());
+    crate::pipeline::handover_to(routes.filter(|line| !line.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_route() {
+        assert_eq!(
+            routes("\u{feff}a\r\n\u{feff}\n\u{feff}b".as_bytes()),
+            routes(b"a\nb")
+        );
+    }
 }

@@ -3,6 +3,8 @@
 //! Each agent has a directory within the configured one and holds a lock on it. Several agents can therefore share the configured
 //! directory. An agent that starts removes the directories that killed agents have left behind.
 
+use super::scripts::{Script, normalized};
+use super::stage::is_edition_2;
 use super::{StartError, User};
 use crate::dir::Dir;
 use crate::machine::{Lease, Stage, StageKind};
@@ -26,6 +28,12 @@ pub(crate) const MANIFEST: &str = "manifest.jsonl";
 pub(crate) const OUTPUT: &str = "output";
 pub(crate) const PROGRESS: &str = "progress";
 pub(crate) const ROUTE: &str = "route";
+const ITEM: &str = "item";
+const JSON_ITEM: &str = "item.json";
+/// The names in the directory of an attempt that no script can have.
+pub(super) const RESERVED: [&str; 9] = [
+    CHECKPOINT, EMIT, INPUT, ITEM, JSON_ITEM, MANIFEST, OUTPUT, PROGRESS, ROUTE,
+];
 
 /// Returns the default parent of the directories of a user's agents. The usual name belongs to the first user who has run one.
 pub(super) fn default_path(temp_dir: &Path, uid: u32) -> PathBuf {
@@ -42,7 +50,7 @@ pub(crate) struct AgentDir {
     path: PathBuf,
     base: Dir,
     name: String,
-    dir: Dir,
+    pub(super) dir: Dir,
     /// The owner of the directories of attempts, if it is not this user.
     user: Option<(Uid, Gid)>,
     _lock: File,
@@ -149,30 +157,59 @@ pub(crate) struct AttemptDir {
 }
 
 impl AttemptDir {
-    /// Creates the directory and writes the payload.
-    pub(crate) fn create(agent: &AgentDir, lease: &Lease) -> io::Result<Self> {
+    /// Creates the directory with these scripts, and writes the payload.
+    pub(super) fn create(agent: &AgentDir, lease: &Lease, scripts: &[Script]) -> io::Result<Self> {
         let name = format!("{}-{}", lease.job, lease.id);
-        let mut dir = agent.dir.create_dir(&name)?;
-        if let Some((uid, gid)) = agent.user {
-            dir = dir.given_to(uid, gid)?;
-        }
-        let created = Self {
+        let dir = agent.dir.create_dir(&name)?;
+        let mut created = Self {
             path: agent.path.join(&name),
             parent: agent.dir.clone(),
             name,
             item: if lease.payload_is_json {
-                "item.json"
+                JSON_ITEM
             } else {
-                "item"
+                ITEM
             },
             dir,
         };
+        for script in scripts {
+            created
+                .place(script, is_edition_2(lease), agent.user)
+                .map_err(|error| {
+                    io::Error::new(error.kind(), format!("{}: {error}", script.word))
+                })?;
+        }
+        if let Some((uid, gid)) = agent.user {
+            created.dir = created.dir.clone().given_to(uid, gid)?;
+        }
         for folder in [INPUT, OUTPUT, CHECKPOINT] {
             created.dir.create_dir(folder)?;
         }
         let mut item = created.dir.create_file(created.item)?;
         item.write_all(&lease.payload)?;
         Ok(created)
+    }
+
+    /// Puts a script at the path by which the command names it. Through a link, an interpreter also finds the modules next to it.
+    /// Edition 1 gets a copy, because its commands may write to that path. This uses paths, so the directory must still be private.
+    fn place(&self, script: &Script, is_link: bool, user: Option<(Uid, Gid)>) -> io::Result<()> {
+        let path = self.path.join(normalized(&script.word));
+        // A command can spell one path in several ways.
+        if path.symlink_metadata().is_ok() {
+            return Ok(());
+        }
+        std::fs::create_dir_all(path.parent().unwrap_or(&self.path))?;
+        if is_link {
+            std::os::unix::fs::symlink(std::path::absolute(&script.path)?, &path)?;
+        } else {
+            std::fs::copy(&script.path, &path)?;
+        }
+        if let Some((uid, gid)) = user {
+            for new in path.ancestors().take_while(|it| *it != self.path.as_path()) {
+                std::os::unix::fs::lchown(new, Some(uid.as_raw()), Some(gid.as_raw()))?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn path(&self) -> &Path {

@@ -218,6 +218,49 @@ impl<'a> Plan<'a> {
     }
 }
 
+#[cfg(feature = "agent")]
+impl PipelineSpec {
+    /// Returns each stage with jobs that an item reaches next, with its path and its content there. The item leaves `source`, or is
+    /// an input of the run. Without `routes`, it takes all of them.
+    pub(crate) fn arrivals(
+        &self,
+        source: Option<usize>,
+        path: Vec<u32>,
+        item: Item,
+        routes: Option<&[Arc<str>]>,
+    ) -> Vec<(usize, Vec<u32>, Item)> {
+        let original = item.clone();
+        let transit = ItemInTransit::new(path, ItemRow::new(item, &mut Values::default()));
+        let mut plan = Plan::new(self, None);
+        match source {
+            Some(source) => {
+                let targets = routes.and_then(|routes| targets(&self.stages[source], routes));
+                plan.leave(source, transit, targets.as_deref());
+            }
+            None => self
+                .roots()
+                .for_each(|root| plan.enter(root, transit.clone())),
+        }
+        // The stages without jobs change only the labels.
+        let arrivals = plan.effects.into_iter().filter_map(move |(stage, effect)| {
+            let (path, labels) = match effect {
+                Effect::Job(path, (job, _)) => (path, job.labels),
+                Effect::Stored(Purpose::Round(_), path, row) => (path, row.labels),
+                _ => return None,
+            };
+            Some((
+                stage,
+                path,
+                Item {
+                    labels,
+                    ..original.clone()
+                },
+            ))
+        });
+        arrivals.collect()
+    }
+}
+
 impl QueueStateMachine {
     /// Deducts one step from the work budget of the log entry for each stage that an item enters. Even a small command can move
     /// many items.

@@ -1,13 +1,16 @@
 //! Proves the worker agent's contract with real commands: input and output files, exit codes, progress, checkpoints,
 //! and that no process outlives its lease.
 
+mod cache;
 mod config;
+mod edits;
 mod endpoint;
 mod files;
 mod isolation;
 mod outcomes;
 mod processes;
 mod progress;
+mod project;
 
 use crate::support::{FakeJob, FakeQueue};
 use bytes::Bytes;

@@ -2,39 +2,46 @@
 
 use super::io_failure;
 use crate::agent::workdir::INPUT;
-use crate::blobs::{BlobError, Blobs, url_path};
+use crate::blobs::{BlobError, Blobs, is_value_or_command_result, url_path};
 use crate::dir::Dir;
-use crate::file_list::TRANSFERS_MAX;
+use crate::file_list::{TRANSFERS_MAX, tree_path};
 use crate::machine::{Blob, Failure};
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Maximum length of a file name on Linux.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Fetches the inputs into the directory of an attempt.
+/// Fetches the inputs into the directory of an attempt. If there is exactly one, apart from a large result, returns its path there.
 pub(crate) async fn fetch_inputs(
     blobs: Option<&Blobs>,
     inputs: &[Blob],
     dir: &Dir,
-) -> Result<(), Failure> {
-    if !inputs.is_empty() {
-        let blobs = blobs.ok_or(BlobError::NoStore)?;
-        fetch_all(blobs, &blobs.expand(inputs).await?, None, dir).await?;
+) -> Result<Option<String>, Failure> {
+    if inputs.is_empty() {
+        return Ok(None);
     }
-    Ok(())
+    let blobs = blobs.ok_or(BlobError::NoStore)?;
+    let files = blobs.expand(inputs).await?;
+    let paths = fetch_all(blobs, &files, None, dir).await?;
+    let mut plain = files
+        .iter()
+        .zip(paths)
+        .filter(|it| !is_value_or_command_result(it.0));
+    let first = plain.next().map(|it| it.1);
+    Ok(first.filter(|_| plain.next().is_none()))
 }
 
-/// Fetches files into the input directory under their [`output_names`], and returns their paths in the directory of the attempt.
+/// Fetches files into the input directory under their [`output_paths`], and returns their paths in the directory of the attempt.
 pub(crate) async fn fetch_all(
     blobs: &Blobs,
     files: &[Blob],
     index: Option<u32>,
     dir: &Dir,
 ) -> Result<Vec<String>, Failure> {
-    let mut paths = output_names(files, index);
+    let mut paths = output_paths(files, index);
     for path in &mut paths {
         *path = format!("{INPUT}/{path}");
     }
@@ -67,12 +74,37 @@ pub fn output_names(outputs: &[Blob], index: Option<u32>) -> Vec<String> {
     let mut taken = BTreeSet::new();
     let names = outputs.iter().enumerate();
     let names = names.map(|(n, blob)| input_name(&blob.uri, n, &mut taken));
-    names
-        .map(|name| match index {
-            Some(index) => prefixed(&format!("{index:06}"), &name),
-            None => name,
-        })
-        .collect()
+    names.map(|name| indexed(index, name)).collect()
+}
+
+/// Like [`output_names`], but a file that edition 2 has stored from a subdirectory gets its relative path. The prefixes apply to the
+/// first component. No path is absolute or contains `..`.
+pub fn output_paths(files: &[Blob], index: Option<u32>) -> Vec<String> {
+    let (mut taken, mut seen) = (BTreeSet::new(), BTreeSet::new());
+    let mut directories = BTreeMap::<(&str, &str), String>::new();
+    let mut paths = Vec::with_capacity(files.len());
+    for (n, file) in files.iter().enumerate() {
+        if let Some((tree, path)) = tree_path(&file.uri)
+            && let Some((first, rest)) = path.split_once('/')
+            && seen.insert((tree, path))
+        {
+            // The directories of two trees are never merged.
+            let name = directories
+                .entry((tree, first))
+                .or_insert_with(|| indexed(index, input_name(first, n, &mut taken)));
+            paths.push(format!("{name}/{rest}"));
+        } else {
+            paths.push(indexed(index, input_name(&file.uri, n, &mut taken)));
+        }
+    }
+    paths
+}
+
+fn indexed(index: Option<u32>, name: String) -> String {
+    match index {
+        Some(index) => prefixed(&format!("{index:06}"), &name),
+        None => name,
+    }
 }
 
 /// Returns the file name of an input, which is the last segment of its name in the blob store. If that name is already taken, it

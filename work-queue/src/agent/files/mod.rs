@@ -1,11 +1,14 @@
 //! The input and output files of an attempt.
 
 mod inputs;
+mod layout;
 mod local;
 mod outputs;
 
-pub use inputs::output_names;
 pub(super) use inputs::{fetch, fetch_all, fetch_inputs};
+pub use inputs::{output_names, output_paths};
+pub(super) use layout::Layout;
+pub use layout::is_flattened;
 pub(super) use local::{LocalFile, list, open, read};
 pub(super) use outputs::{
     CAPTURED_BYTES_MAX, add_result, add_stdout, is_json, minified, prefix, store_folder,
@@ -14,6 +17,9 @@ pub(super) use outputs::{
 use crate::blobs::{BlobError, disk_hint};
 use crate::machine::Failure;
 use std::io;
+
+/// The character with which some programs begin a text file.
+pub(super) const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 impl From<BlobError> for Failure {
     fn from(error: BlobError) -> Self {

@@ -1,7 +1,7 @@
 //! Turns the output files and the standard output of a command into the blobs and the result of its job.
 
 use super::local::{LocalFile, list, open, read, too_many};
-use super::{io_failure, name_blob_setting};
+use super::{BYTE_ORDER_MARK, Layout, io_failure, name_blob_setting};
 use crate::blobs::{BlobError, Blobs};
 use crate::dir::Dir;
 use crate::file_io::blocking;
@@ -33,6 +33,7 @@ pub(crate) async fn store_folder(
     dir: &Dir,
     folder: &str,
     prefix: &str,
+    layout: Layout<'_>,
     result_max: usize,
 ) -> Result<Completion, Failure> {
     let files = list(dir, folder, limits::FILES_MAX + 1).await?;
@@ -44,7 +45,10 @@ pub(crate) async fn store_folder(
     let (mut outcome, mut storing) = (Completion::default(), FuturesOrdered::new());
     loop {
         for file in files.by_ref().take(TRANSFERS_MAX - storing.len()) {
-            storing.push_back(store_output(blobs, dir, folder, prefix, result_max, file));
+            let blob_name = layout.blob_name(prefix, &file.name);
+            storing.push_back(store_output(
+                blobs, dir, folder, blob_name, result_max, file,
+            ));
         }
         match storing.try_next().await? {
             Some(Output::Result(json)) => (outcome.result, outcome.result_is_json) = (json, true),
@@ -71,7 +75,7 @@ async fn store_output(
     blobs: Option<&Blobs>,
     dir: &Dir,
     folder: &str,
-    prefix: &str,
+    blob_name: String,
     result_max: usize,
     LocalFile { name, .. }: LocalFile,
 ) -> Result<Output, Failure> {
@@ -88,14 +92,14 @@ async fn store_output(
         return Ok(Output::Result(minified(&result)));
     }
     let blobs = blobs.ok_or(BlobError::NoStore)?;
-    let blob = blobs.store_file(file, &format!("{prefix}/{name}")).await?;
+    let blob = blobs.store_file(file, &blob_name).await?;
     Ok(Output::File(blob))
 }
 
 /// Moves the position of a file past the byte order mark with which some programs begin it.
 async fn skip_byte_order_mark(mut file: File) -> io::Result<File> {
     blocking(move || {
-        let (mark, mut start) = ("\u{feff}".as_bytes(), Vec::new());
+        let (mark, mut start) = (BYTE_ORDER_MARK.as_bytes(), Vec::new());
         (&file).take(mark.len() as u64).read_to_end(&mut start)?;
         if start != mark {
             file.rewind()?;
@@ -210,6 +214,7 @@ mod tests {
             &attempt,
             OUTPUT,
             "jobs/j1/7",
+            Layout::Flat(None),
             RESULT_BYTES_MAX,
         )
         .await
@@ -217,14 +222,28 @@ mod tests {
         assert_eq!(&outcome.result[..], b"{\"n\":1}");
         let names: Vec<_> = outcome.outputs.iter().map(|b| b.uri.to_string()).collect();
         assert_eq!(names, ["jobs/j1/7/b.bin", "jobs/j1/7/sub/a\nb"]);
-        let none = store_folder(None, &attempt, OUTPUT, "x", RESULT_BYTES_MAX)
-            .await
-            .unwrap_err();
+        let none = store_folder(
+            None,
+            &attempt,
+            OUTPUT,
+            "x",
+            Layout::Flat(None),
+            RESULT_BYTES_MAX,
+        )
+        .await
+        .unwrap_err();
         assert!(none.error.contains("QUORATE_BLOBS"), "{none:?}");
         std::fs::write(out.join(RESULT), "{").unwrap();
-        let bad = store_folder(Some(&blobs), &attempt, OUTPUT, "x", RESULT_BYTES_MAX)
-            .await
-            .unwrap_err();
+        let bad = store_folder(
+            Some(&blobs),
+            &attempt,
+            OUTPUT,
+            "x",
+            Layout::Flat(None),
+            RESULT_BYTES_MAX,
+        )
+        .await
+        .unwrap_err();
         assert!(bad.error.contains("not JSON") && bad.retry, "{bad:?}");
     }
 
@@ -238,9 +257,16 @@ mod tests {
         for json in ["1".to_owned(), format!("\"{}\"", "x".repeat(70_000))] {
             for mark in ["", "\u{feff}"] {
                 std::fs::write(out.join(RESULT), format!("{mark}{json}")).unwrap();
-                let outcome = store_folder(Some(&blobs), &attempt, OUTPUT, "x", RESULT_BYTES_MAX)
-                    .await
-                    .unwrap();
+                let outcome = store_folder(
+                    Some(&blobs),
+                    &attempt,
+                    OUTPUT,
+                    "x",
+                    Layout::Flat(None),
+                    RESULT_BYTES_MAX,
+                )
+                .await
+                .unwrap();
                 let result = match outcome.outputs.first() {
                     Some(file) => blobs.get(file, u64::MAX).await.unwrap(),
                     None => outcome.result.clone(),
