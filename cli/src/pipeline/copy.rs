@@ -4,7 +4,6 @@
 use super::copy_warnings;
 use super::directory::{Directory, RunResults};
 use super::origin::common_dir;
-use super::stamp::sha256;
 use crate::connect::{self, Connection};
 use crate::download::{self, Content};
 use crate::errors::{Failure, Outcome};
@@ -13,6 +12,7 @@ use clap::Args;
 use futures::TryStreamExt as _;
 use quorate_core::text::count;
 use quorate_work_queue::agent::output_paths;
+use quorate_work_queue::agent::stamp::sha256;
 use quorate_work_queue::{Blob, Blobs, Item, ItemView, Name, Run};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@
 //! if they receive variables. In edition 2, it is `edition2-HASH`.
 
 use super::input::key;
-use super::stamp::Stamp;
+use quorate_work_queue::agent::stamp::Stamp;
 use quorate_work_queue::{PipelineSpec, RunId, Stage, StageJob, agent};
 use std::collections::BTreeMap;
 use std::ffi::OsString;

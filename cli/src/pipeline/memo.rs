@@ -3,12 +3,12 @@
 //! The memo only saves time. If it is missing, damaged or cannot be written, the files are read again.
 
 use super::input::key;
-use super::stamp::{Stamp, sha256};
 use crate::errors::{Failure, Outcome};
 use crate::local;
 use futures::{StreamExt as _, stream};
 use quorate_core::output::Destination;
 use quorate_work_queue::Blob;
+use quorate_work_queue::agent::stamp::{Stamp, sha256};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;

@@ -21,7 +21,6 @@ mod paths;
 pub(crate) mod results;
 pub(crate) mod resume;
 pub(crate) mod stale;
-mod stamp;
 pub(crate) mod start;
 pub(crate) mod watch;
 pub(crate) mod watcher;

@@ -2,9 +2,10 @@
 
 use super::lost::files_of;
 use super::resume::say;
-use super::stamp::Stamp;
 use quorate_core::text::on_one_line;
+use quorate_work_queue::agent::stamp::Stamp;
 use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView, agent};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Warns of the data files that commands name and do not declare. `dir` is that of the pipeline's file.
@@ -21,6 +22,22 @@ pub(crate) fn warn_of_undeclared_files(spec: &PipelineSpec, dir: &Path) {
                 stage.name,
                 path.display()
             )));
+        }
+    }
+}
+
+/// Warns of the parameters whose value is the path of a file. The key of a job covers only that text.
+pub(super) fn warn_of_files_in_params(spec: &PipelineSpec, overrides: &BTreeMap<String, String>) {
+    for stage in &spec.stages {
+        for (name, default) in &stage.params {
+            let path = Path::new(overrides.get(name).unwrap_or(default));
+            if path.is_absolute() && path.is_file() {
+                say(on_one_line(&format!(
+                    "warning: stage {}: the parameter {name} names {}, whose changes repeat no job; declare it in files",
+                    stage.name,
+                    path.display()
+                )));
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use super::feed::Feeder;
 use super::forecast::Report;
 use super::input::{self, ItemOptions, Items};
 use super::keys::{script_stamps, work_key};
+use super::lost::until_lost;
 use super::memo::Memo;
 use super::resume::{self, Resume};
 use super::stale;
@@ -112,6 +113,7 @@ impl Start {
         self.resume.check_stage(&spec)?;
         spec.check_run(&params, None)?;
         stale::warn_of_undeclared_files(&spec, &definition.dir);
+        stale::warn_of_files_in_params(&spec, &params);
         let command = Checked {
             args: self,
             target,
@@ -302,7 +304,11 @@ impl Checked<'_> {
                     .follow(&to.queue, (run, view), mode, output, when_stuck),
             );
         let waiting = Box::pin(async {
-            let ((), held) = tokio::try_join!(feeding, watching)?;
+            let store = paths.and_then(|_| readable_store(to));
+            let ((), held) = tokio::select! {
+                ended = futures::future::try_join(feeding, watching) => ended?,
+                failure = Box::pin(until_lost(&to.queue, store, run)) => return Err(failure),
+            };
             let delivered = match held.is_none() || paths.is_some() {
                 true => deliver().await.map(drop),
                 false => Ok(()),

@@ -60,7 +60,7 @@ mod quarantine;
 mod scripts;
 mod setup;
 mod stage;
-mod stamp;
+pub mod stamp;
 mod user;
 mod workdir;
 

@@ -239,7 +239,7 @@ impl Queue {
     }
 
     /// Returns the blob store, or fails if there is none.
-    pub(super) fn required_blobs(&self) -> Result<&Blobs, Error> {
+    pub(crate) fn required_blobs(&self) -> Result<&Blobs, Error> {
         let missing = || Error::invalid("there is no blob store; set one with Queue::blobs");
         Ok(&self.files.as_ref().ok_or_else(missing)?.blobs)
     }

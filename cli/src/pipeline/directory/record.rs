@@ -3,9 +3,9 @@
 use super::root::Root;
 use crate::download::{Content, Staging};
 use crate::errors::{Failure, Outcome};
-use crate::pipeline::stamp::Stamp;
 use quorate_core::system::{sync_all, sync_dir};
 use quorate_work_queue::Name;
+use quorate_work_queue::agent::stamp::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

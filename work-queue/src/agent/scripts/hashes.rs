@@ -1,16 +1,14 @@
 //! Hashes the scripts of a command, and reads only those that may have changed.
 
 use super::{Script, Scripts};
-use crate::agent::stamp::Stamp;
+use crate::agent::stamp::{Stamp, sha256};
 use crate::file_io::blocking;
 use crate::machine::RunId;
 use quorate_core::lock;
-use quorate_core::text::hex;
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -96,16 +94,5 @@ impl ScriptHashes {
         let hash = hash.filter(|_| is_settled);
         all.insert(script.path.clone(), Hashed { stamp, seen, hash });
         Some((script, stamp, content))
-    }
-}
-
-fn sha256(path: &Path) -> io::Result<String> {
-    let (mut file, mut hash) = (std::fs::File::open(path)?, Sha256::new());
-    let mut buffer = vec![0; 1 << 16];
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok(hex(&hash.finalize())),
-            read => hash.update(&buffer[..read]),
-        }
     }
 }
