@@ -92,14 +92,11 @@ class Project:
         """Completes a run, and returns its ID."""
         # An unoptimized program needs minutes for hundreds of films on a busy host.
         code = self.start(*options).wait(TIMEOUT + len(files_below(self.dir / "in")))
+        # A run that has lost files asks for the same command, which replaces it.
+        if code == 75 and "no longer in the blob store; repeat" in (self.base / "run.log").read_text()[-500:]:
+            code = self.start(*options).wait(TIMEOUT)
         assert code == 0, f"the run exited with {code}"
         return str(re.findall(r"^run +(r[0-9a-f]+)$", (self.base / "run.out").read_text(), re.MULTILINE)[-1])
-
-    def cancel_runs(self) -> None:
-        for run in json.loads(self.pipeline("runs", "films", "--output=json"))["items"]:
-            if not run["finished_at"]:
-                # On a cluster, the run may have ended meanwhile.
-                self.pipeline("cancel", "films", run["id"], codes=(0, 1))
 
     def clear_log(self) -> None:
         (self.base / "commands").write_text("")

@@ -99,8 +99,6 @@ class Sequence:
                 self.project.pipeline("clean", "films")
             case "delete blobs":
                 self.delete_blobs()
-                # An unfinished run waits for its missing files.
-                self.project.cancel_runs()
             case "rename":
                 self.note("  rename the project")
                 self.project.rename()
@@ -184,9 +182,6 @@ class Sequence:
             case "blobs":
                 self.start(point)
                 self.at(point, self.delete_blobs)
-                # A job waits for a missing input, so the user has to cancel its run.
-                self.kill(after_s=1)
-                project.cancel_runs()
         code = self.process.wait(TIMEOUT)
         self.note(f"  the run exits with {code}")
         assert code in (0, 1, BUSY, 78, -9), "the run has crashed"

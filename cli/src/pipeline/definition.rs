@@ -125,6 +125,7 @@ pub(crate) fn read(path: &Path) -> Outcome<(Name, PipelineSpec)> {
         let unserved = spec.stages.iter().find(|stage| {
             stage.has_jobs()
                 && stage.command.is_empty()
+                && stage.shell.is_none()
                 && stage.http.is_none()
                 && stage.queue.is_none()
         });
@@ -133,7 +134,7 @@ pub(crate) fn read(path: &Path) -> Outcome<(Name, PipelineSpec)> {
         match unserved {
             None => Ok((name, spec)),
             Some(stage) => Err(format!(
-                "stage {stage}: no worker would know how to run it; set command or http, or name the queue of its workers"
+                "stage {stage}: no worker would know how to run it; set shell, command or http, or name the queue of its workers"
             )
             .into()),
         }
