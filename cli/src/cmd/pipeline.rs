@@ -253,7 +253,7 @@ impl Pipeline {
             Command::Apply(WithClient { args, client }) => block_on(async {
                 let definition = Definition::from_file(&args.file)?;
                 if let Some(spec) = &definition.spec {
-                    stale::warn_of_undeclared_files(spec, &definition.dir);
+                    stale::warn_of_undeclared_files(spec, &definition.dir, &[]);
                 }
                 let to = client.connect().await?;
                 let definition = definition.with_files(client.local).await?;
@@ -327,13 +327,13 @@ impl Work {
             return Err(Failure::usage(text));
         }
         let dir = self.file.parent().unwrap_or(&self.file);
-        stale::warn_of_undeclared_files(&spec, dir);
         let task = JobExecutor::Command(Vec::new());
         self.options.run(
             name.as_str(),
             task,
             output,
             async |queue, mut config, shutdown| {
+                stale::warn_of_undeclared_files(&spec, dir, &config.env);
                 if !self.shard.is_empty() {
                     let shards = Vec::from_iter(self.shard.iter().map(u32::to_string));
                     config.provides = config

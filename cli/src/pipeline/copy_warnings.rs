@@ -29,7 +29,7 @@ pub(super) fn of_results(items: &[ItemView], files: &[Vec<Blob>]) {
     }
     for stage in flattened {
         warn(format!(
-            "the directories in the results of stage {stage} are flattened; set edition = 2 in the pipeline to keep them"
+            "the directories in the results of stage {stage} are flattened; set edition = 2 in the pipeline to keep them, with workers of this version"
         ));
     }
 }

@@ -5,6 +5,7 @@ use super::memo::Memo;
 use crate::connect::{self, Connection};
 use crate::errors::{Failure, Outcome};
 use quorate_core::files;
+use quorate_work_queue::machine::CacheKey;
 use quorate_work_queue::{Blobs, Code, Error, Name, PipelineSpec, PipelineView, Queue};
 use std::path::{Path, PathBuf};
 
@@ -84,6 +85,17 @@ impl Definition {
             Err(error) if error.code == Code::NotFound => None,
             stored => Some(stored?),
         };
+        if spec.is_edition_2() || spec.stages.iter().any(|it| it.publish || it.by.is_some()) {
+            // An older server or sidecar would store the definition without the fields that it does not know.
+            let key = CacheKey {
+                item: "probe".into(),
+                recipe: "probe".into(),
+            };
+            match queue.cache_entry(&self.name, &self.name, key).await {
+                Err(error) if error.code == Code::LevelNotActive => return Err(error),
+                _ => {}
+            }
+        }
         let old = stored.as_ref().map(|it| &it.spec);
         Box::pin(declared::upload(
             (queue, store),
@@ -96,10 +108,10 @@ impl Definition {
         }
         queue.put_pipeline(name, spec.clone()).await?;
         let stored = queue.pipeline(name, None).await?;
-        // Version 0.1.0 ignores the fields that it does not know.
+        // An older version ignores the fields that it does not know.
         if stored.spec != spec {
-            let detail = "the stored pipeline differs from the file, because another client has replaced it, or a server or sidecar of \
-                version 0.1.0 has dropped a field; update all of them, and run `quorate cluster upgrade`";
+            let detail = "the stored pipeline differs from the file, because another client has replaced it, or an older server \
+                or sidecar has dropped a field; update all of them, and run `quorate cluster upgrade`";
             return Err(Error::new(Code::LevelNotActive, detail));
         }
         Ok(stored)

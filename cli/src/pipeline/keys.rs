@@ -168,7 +168,7 @@ pub(super) fn work_of(stage: &Stage) -> Stage {
 /// Returns the stamps of the scripts of each stage in edition 2.
 pub(super) fn script_stamps(spec: &PipelineSpec, dir: &Path, env: &Env) -> Vec<Vec<Stamp>> {
     Vec::from_iter(spec.stages.iter().map(|stage| {
-        let paths = agent::script_paths(&stage.command, dir, env);
+        let paths = agent::script_paths(stage, dir, env);
         Vec::from_iter(
             paths
                 .iter()

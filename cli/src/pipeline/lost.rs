@@ -87,9 +87,11 @@ async fn lacks_any(store: &Blobs, files: &[Blob]) -> bool {
     };
     let checks = stream::iter(&files).map(|file| store.contains(file));
     let mut checks = checks.buffer_unordered(CHECKS_MAX);
-    while let Some(Ok(exists)) = checks.next().await {
-        if !exists {
-            return true;
+    while let Some(found) = checks.next().await {
+        match found {
+            Ok(false) => return true,
+            Err(BlobError::Unavailable { .. }) => break,
+            _ => {}
         }
     }
     false

@@ -6,16 +6,21 @@ use quorate_core::text::on_one_line;
 use quorate_work_queue::agent::stamp::Stamp;
 use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView, agent};
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::Path;
 
 /// Warns of the data files that commands name and do not declare. `dir` is that of the pipeline's file.
-pub(crate) fn warn_of_undeclared_files(spec: &PipelineSpec, dir: &Path) {
+pub(crate) fn warn_of_undeclared_files(
+    spec: &PipelineSpec,
+    dir: &Path,
+    env: &[(OsString, OsString)],
+) {
     let edition = match spec.is_edition_2() {
         true => "",
         false => "write edition = 2, ",
     };
     for stage in &spec.stages {
-        for path in agent::undeclared_files(stage, dir) {
+        for path in agent::undeclared_files(stage, dir, env) {
             say(on_one_line(&format!(
                 "warning: stage {} names {}, whose changes repeat no job; if the command reads it, {edition}declare it in files, \
                  and read it from $WORK_FILES_DIR",

@@ -112,7 +112,7 @@ impl Start {
         let params = BTreeMap::from_iter(params);
         self.resume.check_stage(&spec)?;
         spec.check_run(&params, None)?;
-        stale::warn_of_undeclared_files(&spec, &definition.dir);
+        stale::warn_of_undeclared_files(&spec, &definition.dir, &self.workers.env());
         stale::warn_of_files_in_params(&spec, &params);
         let command = Checked {
             args: self,

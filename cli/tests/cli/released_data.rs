@@ -301,7 +301,15 @@ fn the_binary_continues_a_local_run_of_the_release_without_repeating_completed_j
         assert_eq!(read(&project.join(name)), content.as_str().unwrap());
     }
     let view = run(&["pipeline", "get", "words", "--local", "-o", "json"]);
-    let view: Value = serde_json::from_slice(&view).unwrap();
+    let mut view: Value = serde_json::from_slice(&view).unwrap();
+    // The key gains a hash of `--env`, so that a command with other values does not get these results.
+    view["key"] = view["key"]
+        .as_str()
+        .unwrap()
+        .split_once("-env")
+        .unwrap()
+        .0
+        .into();
     assert_contains(&view, &recorded["run"], "run");
 }
 

@@ -68,6 +68,7 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Queue, "DeletionLost", 2),
     (Pattern::Queue, "DrainNeverEnds", 3),
     (Pattern::Queue, "DryRunMoves", 2),
+    (Pattern::Queue, "InputJoinedEarly", 47),
     (Pattern::Queue, "InstalledWithoutValues", 2),
     (Pattern::Queue, "KeptRowsForgotten", 6),
     (Pattern::Queue, "KeyFreedEarly", 3),

@@ -120,8 +120,11 @@ impl JobHandler {
     ) -> Result<Settlement, Failure> {
         match &self.runner {
             Runner::Command(setup) => {
-                let scripts = match lease.stage {
-                    Some(_) => self.cache.hashes.scripts.to_place(keyed.is_some()).await,
+                let scripts = match keyed {
+                    Some(job) => job.scripts_to_place().await,
+                    None if lease.stage.is_some() => {
+                        self.cache.hashes.scripts.to_place(false).await
+                    }
                     None => Vec::new(),
                 };
                 let attempt = Attempt {

@@ -4,7 +4,6 @@
 //! directory. An agent that starts removes the directories that killed agents have left behind.
 
 use super::scripts::{Script, normalized};
-use super::stage::is_edition_2;
 use super::{StartError, User};
 use crate::dir::Dir;
 use crate::machine::{Lease, Stage, StageKind};
@@ -173,11 +172,9 @@ impl AttemptDir {
             dir,
         };
         for script in scripts {
-            created
-                .place(script, is_edition_2(lease), agent.user)
-                .map_err(|error| {
-                    io::Error::new(error.kind(), format!("{}: {error}", script.word))
-                })?;
+            created.place(script, agent.user).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", script.word))
+            })?;
         }
         if let Some((uid, gid)) = agent.user {
             created.dir = created.dir.clone().given_to(uid, gid)?;
@@ -190,20 +187,15 @@ impl AttemptDir {
         Ok(created)
     }
 
-    /// Puts a script at the path by which the command names it. Through a link, an interpreter also finds the modules next to it.
-    /// Edition 1 gets a copy, because its commands may write to that path. This uses paths, so the directory must still be private.
-    fn place(&self, script: &Script, is_link: bool, user: Option<(Uid, Gid)>) -> io::Result<()> {
+    /// Puts a script at the path by which the command names it. This uses paths, so the directory must still be private.
+    fn place(&self, script: &Script, user: Option<(Uid, Gid)>) -> io::Result<()> {
         let path = self.path.join(normalized(&script.word));
         // A command can spell one path in several ways.
         if path.symlink_metadata().is_ok() {
             return Ok(());
         }
         std::fs::create_dir_all(path.parent().unwrap_or(&self.path))?;
-        if is_link {
-            std::os::unix::fs::symlink(std::path::absolute(&script.path)?, &path)?;
-        } else {
-            std::fs::copy(&script.path, &path)?;
-        }
+        script.copy_to(&path)?;
         if let Some((uid, gid)) = user {
             for new in path.ancestors().take_while(|it| *it != self.path.as_path()) {
                 std::os::unix::fs::lchown(new, Some(uid.as_raw()), Some(gid.as_raw()))?;

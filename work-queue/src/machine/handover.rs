@@ -442,6 +442,9 @@ impl QueueStateMachine {
         let stage = &self.pipelines.spec(link.run).stages[link.stage];
         let (drop, routes) = handover.map_or((false, &[][..]), |it| (it.drop, &it.routes));
         Some(match stage.kind {
+            _ if done.cache.is_none() && !(stage.params.is_empty() && stage.files.is_empty()) => {
+                "the worker ignores the params and files of the stage; serve it with `quorate pipeline work` or `quorate work` of version 0.1.2 or later"
+            }
             StageKind::Reduce if drop => "a reduce job must produce one item; leave out drop",
             StageKind::Splitter if !drop && targets(stage, routes).is_none() => {
                 "the route is missing or unknown; name a route of the splitter, or give it the route \"*\""

@@ -50,6 +50,15 @@ pub(crate) fn halve_request(
     Ok(())
 }
 
+/// Explains the error of a cluster, a server or a sidecar that lacks the cache.
+fn needs_level_3(error: Error) -> Error {
+    let detail = "edition 2, publish, by and the cleaning of a pipeline need machine level 3; update all nodes, and then run `quorate cluster upgrade`. Sidecars need the update too";
+    match error.code {
+        Code::Unimplemented | Code::LevelNotActive => Error::new(Code::LevelNotActive, detail),
+        _ => error,
+    }
+}
+
 impl Queue {
     /// Validates and stores the definition of a pipeline. A changed definition becomes a new version, which later runs use. A
     /// program can call this at each start, because storing the same definition again changes nothing.
@@ -91,7 +100,7 @@ impl Queue {
                 Err(error) if error.code == Code::OverQuota => {
                     tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(needs_level_3(error)),
             }
         }
         bail!(
@@ -114,7 +123,8 @@ impl Queue {
             queue,
             key,
         })
-        .await?
+        .await
+        .map_err(needs_level_3)?
         .cache_entry()
     }
 

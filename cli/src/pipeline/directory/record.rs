@@ -136,7 +136,7 @@ impl Record {
 mod tests {
     use super::*;
 
-    const GOLDEN: &str = r#"{"version":1,"root":{"inputs":"/p/in","results":"/p/out","current":"/p"},"files":{"a.mp4":[{"input":"a.mkv","sha256":"00","stamp":{"size":1,"inode":2,"modified":[3,4],"changed":[5,6]},"is_foreign":false}]},"sources":[{"file":"b.mkv"},{"run":7}]}"#;
+    const GOLDEN: &str = r#"{"version":1,"root":{"inputs":"/p/in","results":"/p/out","current":"/p"},"files":{"a.mp4":[{"input":"a.mkv","sha256":"00","stamp":{"size":1,"inode":2,"mode":420,"modified":[3,4],"changed":[5,6]},"is_foreign":false}]},"sources":[{"file":"b.mkv"},{"run":7}]}"#;
 
     #[test]
     fn the_format_is_fixed_and_no_path_leads_outside() {

@@ -9,6 +9,7 @@ mod local;
 mod origin;
 mod resume;
 mod runs;
+mod scripts;
 mod stages;
 mod supervisor;
 mod watch_dir;

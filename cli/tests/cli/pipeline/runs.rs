@@ -124,7 +124,11 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
             "show",
             "no item can reach it",
         ),
-        (vec![json!({"name": "a"})], "apply", "set shell, command or http"),
+        (
+            vec![json!({"name": "a"})],
+            "apply",
+            "set shell, command or http",
+        ),
         (
             vec![json!({"name": "a", "command": ["no-such-program"]})],
             "work",

@@ -4,7 +4,7 @@ use super::StoredStage;
 use super::entry::Recorder;
 use crate::agent::declared::{self, FileSet};
 use crate::agent::process::Variables;
-use crate::agent::scripts::{ScriptHashes, Snapshot};
+use crate::agent::scripts::{Script, Snapshot};
 use crate::agent::setup::Setup;
 use crate::machine::{CacheAction, CacheKey, CacheNote, Failure, Item, Lease, Stage};
 use crate::queue::Queue;
@@ -15,7 +15,6 @@ use std::sync::{Arc, OnceLock};
 pub(in crate::agent) struct KeyedJob {
     pub(super) stage: Arc<StoredStage>,
     pub(super) key: CacheKey,
-    pub(super) hashes: Arc<ScriptHashes>,
     pub(super) scripts: Snapshot,
     pub(super) files: OnceLock<Arc<FileSet>>,
     /// `None` if the job bypasses the cache.
@@ -23,6 +22,11 @@ pub(in crate::agent) struct KeyedJob {
 }
 
 impl KeyedJob {
+    /// Returns the scripts that the directory of its attempt needs.
+    pub(in crate::agent) async fn scripts_to_place(&self) -> Vec<Script> {
+        self.stage.hashes.scripts.to_place(true).await
+    }
+
     /// Returns the text that marks the checkpoints which this job may use.
     pub(in crate::agent) fn checkpoint_key(&self) -> String {
         format!("{}.{}", self.key.item, self.key.recipe)
@@ -65,7 +69,7 @@ impl KeyedJob {
 
     /// Fails if the key may no longer describe what the command has read.
     pub(in crate::agent) async fn check_unchanged(&self) -> Result<(), String> {
-        let scripts = self.hashes.snapshot(None).await.ok();
+        let scripts = self.stage.hashes.snapshot(None).await.ok();
         if scripts.as_ref() != Some(&self.scripts) {
             return Err("a script has changed while the job ran".to_owned());
         }
@@ -85,7 +89,7 @@ impl KeyedJob {
         let mut key = self.key.clone();
         let unchanged = self.check_unchanged().await;
         if unchanged.is_err() {
-            let scripts = self.hashes.snapshot(None).await.unwrap_or_default();
+            let scripts = self.stage.hashes.snapshot(None).await.unwrap_or_default();
             if self.stage.recipe.with_scripts(&scripts).text() != key.recipe {
                 // The job may have run either script, so it shares its recipe with no other job.
                 key.recipe = format!("changed-during-{}", lease.job).into();

@@ -41,6 +41,7 @@ struct StoredStage {
     params: BTreeMap<String, String>,
     files: BTreeMap<String, Blob>,
     recipe: Recipe,
+    hashes: Arc<ScriptHashes>,
 }
 
 /// How a job continues.
@@ -87,7 +88,7 @@ impl Cache {
             // The attempt reports an unreadable input itself, if it needs that file.
             item => item.unwrap_or_default(),
         };
-        let scripts = self.hashes.snapshot(Some(info.run)).await;
+        let scripts = stage.hashes.snapshot(Some(info.run)).await;
         let scripts = scripts
             .map_err(io_failure("cannot read the scripts"))
             .map_err(Failure::uncounted)?;
@@ -110,7 +111,6 @@ impl Cache {
         Ok(Decision::Run(Box::new(KeyedJob {
             stage,
             key,
-            hashes: Arc::clone(&self.hashes),
             scripts,
             files: OnceLock::new(),
             recorder: has_key.then(Recorder::default),
@@ -137,12 +137,14 @@ impl Cache {
             bail!(NotFound, "it has no stage {}; start a new run", info.name);
         };
         let params = key::params(stage, &run.params);
+        let scripts = self.hashes.scripts.with_modules(stage);
         let stage = Arc::new(StoredStage {
             id,
             is_cached: stage.cache == Some(true),
             recipe: Recipe::new(&info.pipeline, stage, &params, &self.config),
             params,
             files: stage.stored_files.clone(),
+            hashes: scripts.map_or_else(|| Arc::clone(&self.hashes), ScriptHashes::new),
         });
         known.push_front(Arc::clone(&stage));
         known.truncate(RUNS_MAX);

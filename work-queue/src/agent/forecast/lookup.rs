@@ -41,7 +41,7 @@ impl<'a> StageLookup<'a> {
         };
         let mut config = Config::new("", task);
         config.env = forecast.env.unwrap_or_default().to_vec();
-        let hashes = ScriptHashes::new(Scripts::new(&stage.command, forecast.dir, &config.env));
+        let hashes = ScriptHashes::new(Scripts::of_stage(stage, forecast.dir, &config.env));
         let mut unknown: Vec<Part> = Vec::new();
         if forecast.env.is_none() {
             unknown.extend([Part::Programs, Part::Variables, Part::Options]);

@@ -1,6 +1,7 @@
 //! The scripts and programs that a command names. Their contents are a part of its key in the cache. Those with a relative path are
 //! also placed in the directory of each attempt, because the command runs there.
 
+mod copy;
 mod hashes;
 mod words;
 
@@ -63,12 +64,14 @@ impl Script {
 }
 
 /// The places at which a command can have scripts.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Scripts {
     candidates: Vec<Script>,
     /// The words that can be programs in `search_path`.
     names: Vec<String>,
     search_path: OsString,
+    arguments: Vec<String>,
+    dir: PathBuf,
 }
 
 impl Scripts {
@@ -102,7 +105,29 @@ impl Scripts {
             candidates,
             names,
             search_path,
+            arguments: arguments.to_vec(),
+            dir: dir.to_owned(),
         }
+    }
+
+    /// Adds the declared files that look like scripts, if there are any. A script imports the worker's own copy of such a module, which
+    /// can differ from the stored one.
+    pub(super) fn with_modules(&self, stage: &Stage) -> Option<Self> {
+        let paths = stage
+            .stored_files
+            .keys()
+            .filter(|it| has_extension(it) && !is_reserved(it));
+        let modules = paths.map(|it| Script::new(it, self.dir.join(it), Lookup::Relative));
+        let mut all = self.clone();
+        all.candidates
+            .extend(modules.filter(|it| !it.word.starts_with('/') && !it.leaves_directory()));
+        (all.candidates.len() > self.candidates.len()).then_some(all)
+    }
+
+    /// Returns the scripts of a stage whose declared files are known.
+    pub(super) fn of_stage(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> Self {
+        let named = Self::new(&stage.command, dir, env);
+        named.with_modules(stage).unwrap_or(named)
     }
 
     /// Returns the scripts that exist now.
@@ -136,12 +161,15 @@ impl Scripts {
         ))
     }
 
-    /// Returns the scripts that the directory of an attempt needs. Edition 1 has only those that the keys of its runs cover.
+    /// Returns the scripts that the directory of an attempt needs. Edition 1 has only those that the keys of its runs cover. Its shell
+    /// text gets no directory, because it may create one with that name.
     pub(super) async fn to_place(&self, is_edition_2: bool) -> Vec<Script> {
         let relative = self.candidates.iter().filter(|it| {
+            let is_plain =
+                self.arguments.contains(&it.word) || normalized(&it.word).iter().count() == 1;
             it.lookup == Lookup::Relative
                 && !it.leaves_directory()
-                && (is_edition_2 || it.word.contains('/'))
+                && (is_edition_2 || (is_plain && it.word.contains('/')))
         });
         let mut scripts = Vec::from_iter(relative.cloned());
         if scripts.is_empty() {
@@ -211,30 +239,34 @@ fn expand(word: &str, env: &[(OsString, OsString)]) -> Option<PathBuf> {
     Some(PathBuf::from(path)).filter(|path| path.is_absolute())
 }
 
-/// Returns the scripts of a command as the cache counts them in edition 2. `dir` is the directory of the pipeline file, and may be
+/// Returns the scripts of a stage as the cache counts them in edition 2. `dir` is the directory of the pipeline file, and may be
 /// empty. `env` is [`Config::env`](super::Config::env). The order does not depend on `dir`.
-pub fn script_paths(command: &[String], dir: &Path, env: &[(OsString, OsString)]) -> Vec<PathBuf> {
-    let (found, mut seen) = (Scripts::new(command, dir, env).find(), BTreeSet::new());
+pub fn script_paths(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> Vec<PathBuf> {
+    let (found, mut seen) = (Scripts::of_stage(stage, dir, env).find(), BTreeSet::new());
     let paths = found.into_iter().map(|script| normalized(script.path));
     paths.filter(|path| seen.insert(path.clone())).collect()
 }
 
-/// Returns the existing regular files that the command of a checked stage names, and whose changes no key covers. They are neither
+/// Returns the regular files and the patterns that the command of a checked stage names, and whose changes no key covers. They are neither
 /// scripts, nor declared, nor targets of a redirection, nor files of the kernel.
-pub fn undeclared_files(stage: &Stage, dir: &Path) -> Vec<PathBuf> {
+pub fn undeclared_files(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> Vec<PathBuf> {
     let declared = stage.files.iter().map(|path| dir.join(path));
-    let known = declared.chain(script_paths(&stage.command, dir, &[]));
+    let known = declared.chain(script_paths(stage, dir, env));
     let mut known = Vec::from_iter(known.filter_map(|path| path.canonicalize().ok()));
     let mut found = Vec::new();
     for word in words(stage.command.get(1..).unwrap_or_default()) {
-        let path = expand(&word, &[]).unwrap_or_else(|| normalized(dir.join(&word)));
+        let path = expand(&word, env).unwrap_or_else(|| normalized(dir.join(&word)));
+        // An absolute pattern stands for its directory. The root is no such directory, because `"$DIR"/*` has the word `/*`.
+        let parent = Path::new(&word)
+            .parent()
+            .filter(|it| word.contains('*') && it.has_root() && it.parent().is_some());
         let is_kernel = ["/dev", "/proc", "/sys"]
             .iter()
             .any(|it| Path::new(&word).starts_with(it));
         if !is_kernel
             && !is_reserved(&word)
-            && path.is_file()
-            && let Ok(real) = path.canonicalize()
+            && (path.is_file() || parent.is_some())
+            && let Ok(real) = parent.unwrap_or(&path).canonicalize()
             && !known.iter().any(|it| real.starts_with(it))
         {
             known.push(real);
@@ -275,6 +307,13 @@ mod tests {
             ("x=\"$(python3 ./a.py)\" >> 'data.txt'", Some("a.py"), None),
             ("echo ü -> a.py; python3 a.py", Some("a.py"), None),
             ("# don't\nsh './my b.sh'", Some("my b.sh"), None),
+            ("x movie=data.txt:a", None, Some("data.txt")),
+            ("x $TOOLS/../data.txt", None, Some("bin/../data.txt")),
+            (
+                &format!("x \"$A\"/* {}/bin/*", dir.display()),
+                None,
+                Some("bin/*"),
+            ),
             ("sh my\\ b.sh", Some("my b.sh"), None),
             ("cat refs/logo /proc/version|tool", Some("bin/tool"), None),
             ("\"${TOOLS}/tool\"", Some("bin/tool"), None),
@@ -284,12 +323,12 @@ mod tests {
             stage.command = vec!["no-such-shell".into(), "-c".into(), text.into()];
             stage.files = vec!["refs".into()];
             let paths = |name: Option<&str>| Vec::from_iter(name.map(|name| dir.join(name)));
+            assert_eq!(script_paths(&stage, dir, &env), paths(script), "{text}");
             assert_eq!(
-                script_paths(&stage.command, dir, &env),
-                paths(script),
+                undeclared_files(&stage, dir, &env),
+                paths(undeclared),
                 "{text}"
             );
-            assert_eq!(undeclared_files(&stage, dir), paths(undeclared), "{text}");
         }
         let command = ["python3".to_owned(), "../a.py".to_owned()];
         assert!(

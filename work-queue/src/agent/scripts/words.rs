@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 
 /// Returns the arguments and their parts, except for those to which output is redirected anywhere in the command.
 pub(super) fn words(arguments: &[String]) -> BTreeSet<String> {
-    let separators: [fn(char) -> bool; 5] = [
+    let separators: [fn(char) -> bool; 6] = [
         |_| false,
         |it| it == '=',
         |it| it == '"',
         |it| it == '\'',
         |it| it.is_ascii_whitespace() || "\"'`;|&()<>=\\".contains(it),
+        |it| it.is_ascii_whitespace() || "\"'`;|&()<>=\\:,[".contains(it),
     ];
     let (mut words, mut written) = (BTreeSet::new(), BTreeSet::new());
     for argument in arguments {

@@ -1,0 +1,62 @@
+//! Tests the scripts, modules and programs that a command names by relative paths.
+
+use super::local::Project;
+use serde_json::json;
+
+const RUN: &str = "pipeline run p.yaml a --local --to out";
+
+fn project(shell: &str, files: &[&str]) -> Project {
+    let project = Project::new(&[]);
+    let stage = json!({"name": "s", "shell": shell, "files": files, "job": {"max_attempts": 1}});
+    project.write(
+        "p.yaml",
+        &json!({"edition": 2, "stages": [stage]}).to_string(),
+    );
+    project.write("a", "input");
+    project
+}
+
+#[test]
+fn a_job_that_writes_to_the_path_of_a_script_changes_only_its_copy() {
+    let project = project("cp $WORK_INPUT q.sql; cat q.sql > $WORK_OUTPUT_DIR/r", &[]);
+    project.write("q.sql", "mine");
+    project.ends(0, RUN);
+    assert_eq!(
+        [project.read("q.sql"), project.read("out/r")],
+        ["mine", "input"]
+    );
+}
+
+#[test]
+fn a_result_of_a_module_that_was_edited_during_the_run_is_not_kept() {
+    let edit = r#"if mkdir "$DIR/once"; then echo v=other > "$DIR/lib/m.sh"; fi"#;
+    let project = project("sh ./step.sh", &["lib"]);
+    let step =
+        format!(r#". ./lib/m.sh; {edit}; . "$DIR/lib/m.sh"; printf $v > $WORK_OUTPUT_DIR/r"#);
+    project.write("step.sh", &step);
+    for expected in ["other", "own"] {
+        project.write("lib/m.sh", "v=own");
+        project.ends(0, &format!("{RUN} --env DIR"));
+        assert_eq!(project.read("out/r"), expected);
+    }
+}
+
+#[test]
+fn a_native_program_runs_in_its_own_place() {
+    let project = project("bin/sh -c 'printf %s $0' > $WORK_OUTPUT_DIR/r", &[]);
+    std::fs::create_dir(project.path("bin")).unwrap();
+    std::os::unix::fs::symlink("/bin/sh", project.path("bin/sh")).unwrap();
+    project.ends(0, RUN);
+    let own = project.path("bin").canonicalize().unwrap().join("sh");
+    assert_eq!(project.read("out/r"), own.to_str().unwrap());
+}
+
+#[test]
+fn a_command_of_edition_1_can_create_a_directory_that_the_project_has_too() {
+    let project = project("", &[]);
+    let command = ["sh", "-ec", "mkdir build; touch build/t.sh; sh build/t.sh"];
+    let stage = json!({"name": "s", "command": command, "job": {"max_attempts": 1}});
+    project.write("p.yaml", &json!({"stages": [stage]}).to_string());
+    project.write("build/t.sh", "exit 1");
+    project.ends(0, RUN);
+}

@@ -1,0 +1,29 @@
+//! Copies a script into the directory of an attempt. A link would let a job that writes to the same path destroy the user's file.
+
+use super::Script;
+use std::fs::{File, Permissions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+/// The first bytes of a program in ELF, and in Mach-O for one or several processors.
+const NATIVE: [&[u8]; 3] = [b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe"];
+
+impl Script {
+    /// A native program is replaced by a script that starts it, because it can be large, and may look for files next to itself.
+    pub(in crate::agent) fn copy_to(&self, to: &Path) -> io::Result<()> {
+        let mut start = Vec::new();
+        File::open(&self.path)?.take(4).read_to_end(&mut start)?;
+        let is_library = self.word.split('.').any(|it| matches!(it, "so" | "dylib"));
+        let path = std::path::absolute(&self.path)?;
+        let Some(program) = path
+            .to_str()
+            .filter(|_| NATIVE.contains(&&start[..]) && !is_library)
+        else {
+            return std::fs::copy(&path, to).map(drop);
+        };
+        let quoted = program.replace('\'', r"'\''");
+        std::fs::write(to, format!("#!/bin/sh\nexec '{quoted}' \"$@\"\n"))?;
+        std::fs::set_permissions(to, Permissions::from_mode(0o755))
+    }
+}
