@@ -4,13 +4,13 @@
 //! little, because the cache has the finished work. Only `--resume` and `--key` keep a run whose work may be outdated.
 
 use super::definition::Definition;
-use super::keys::{is_work_key, resumed_key, work_of};
+use super::keys::{FROM, is_work_key, resumed_key, work_of};
 use super::lost::has_lost_files;
 use super::resume::{Resume, local_flag, refuse_beside_unfinished, runs_of, say};
 use super::watch::is_stuck;
 use crate::errors::{Failure, Outcome};
 use quorate_work_queue::{
-    Blobs, Code, Error, NewRun, PipelineSpec, PipelineView, Queue, Run, RunState, RunView,
+    Blobs, Code, Error, Name, NewRun, PipelineSpec, PipelineView, Queue, Run, RunState, RunView,
 };
 use std::collections::BTreeMap;
 
@@ -36,6 +36,12 @@ impl Wanted<'_> {
         let (own, others): (Vec<_>, Vec<_>) = runs
             .into_iter()
             .partition(|run| is_replaceable(run) && (self.is_local || self.has_input_of(run)));
+        let from = self
+            .options
+            .from
+            .as_ref()
+            .or_else(|| self.pending_from(&own, key));
+        let key = &*from.map_or_else(|| key.to_owned(), |from| format!("{key}{FROM}{from}"));
         let same = own.iter().find(|run| run.key.as_deref() == Some(key));
         let similar = same.or_else(|| own.iter().rfind(|run| self.has_input_of(run)));
         let run = match (same, similar) {
@@ -54,11 +60,11 @@ impl Wanted<'_> {
                         self.cancel(old, reason).await?;
                     }
                 }
-                self.start(key, true).await?
+                self.start(key, from, true).await?
             }
             (None, _) => {
                 self.check_alone(&others)?;
-                let run = self.start(key, true).await?;
+                let run = self.start(key, from, true).await?;
                 if self.options.resume {
                     say(
                         "no unfinished run has this input and these parameters, so a new one has started",
@@ -71,6 +77,7 @@ impl Wanted<'_> {
             if old.id != run.id() && old.key.as_deref() != Some(key) {
                 let reason = match old.key.as_deref() == Some(resumed_key(old.id).as_str()) {
                     true => "it was resumed, and may have results of old commands",
+                    false if self.options.from.is_some() => "--from starts a new run",
                     false => OTHER_WORK,
                 };
                 self.cancel(old, reason).await?;
@@ -92,7 +99,7 @@ impl Wanted<'_> {
         let run = match others.iter().rfind(|it| has_key(it) && counts(it)) {
             None => {
                 self.check_alone(&others)?;
-                self.start(key, again).await?
+                self.start(key, self.options.from.as_ref(), again).await?
             }
             Some(old) if !self.has_input_of(old) => {
                 return Err(self.refusal(old, "has another input or other parameters"));
@@ -102,7 +109,7 @@ impl Wanted<'_> {
                     "run {} has the same key and is completed; for results of the current commands, omit --key or pass another one",
                     old.id
                 ));
-                return self.start(key, false).await;
+                return self.start(key, None, false).await;
             }
             Some(old) if self.options.resume => self.resume(old, None).await?,
             Some(old) => {
@@ -114,7 +121,7 @@ impl Wanted<'_> {
                     self.resume(old, None).await?
                 } else {
                     self.continue_run(old).await?;
-                    self.start(key, false).await?
+                    self.start(key, None, false).await?
                 }
             }
         };
@@ -122,6 +129,27 @@ impl Wanted<'_> {
             self.cancel(old, "it has another key").await?;
         }
         Ok(run)
+    }
+
+    /// Returns the stage that an unfinished run still forces. Without it, the jobs that it has not reached would take the results that
+    /// the user wanted to replace.
+    fn pending_from(&self, runs: &[RunView], key: &str) -> Option<&Name> {
+        runs.iter().rev().find_map(|run| {
+            let (work, from) = run.key.as_deref()?.split_once(FROM)?;
+            let stage = self
+                .stored
+                .spec
+                .stages
+                .iter()
+                .find(|it| it.name.as_str() == from)?;
+            (work == key || !is_stuck(run)).then(|| {
+                say(format_args!(
+                    "--from {from} still applies, because run {} is unfinished",
+                    run.id
+                ));
+                &stage.name
+            })
+        })
     }
 
     fn has_input_of(&self, run: &RunView) -> bool {
@@ -141,7 +169,7 @@ impl Wanted<'_> {
         let is_cached = stages.iter().all(|it| it.cache != Some(false));
         let is_cheap = is_cached && run.stages.iter().all(|it| it.skipped == 0);
         let mut pairs = stages.iter().zip(&old.stages);
-        Ok(if self.options.from.is_some() {
+        Ok(if self.options.from.is_some() && is_stuck(run) {
             Some("--from starts a new run")
         } else if run.stages.iter().any(|it| it.mixed) {
             Some("its jobs ran with different scripts or variables")
@@ -218,11 +246,11 @@ impl Wanted<'_> {
     }
 
     /// Starts a run, or returns the one with this key. With `again`, a completed one does not count.
-    async fn start(&self, key: &str, again: bool) -> Outcome<Run> {
+    async fn start(&self, key: &str, from: Option<&Name>, again: bool) -> Outcome<Run> {
         let mut new = NewRun::default();
         (new.key, new.again) = (Some(key.into()), again);
         (new.open, new.fingerprint) = (true, Some(self.fingerprint));
-        (new.params, new.from) = (self.params.clone(), self.options.from.clone());
+        (new.params, new.from) = (self.params.clone(), from.cloned());
         let starting = self.queue.start_run(self.stored.name.as_str(), new);
         let run = starting.await?;
         if !run.is_existing() && run.view().await?.version != self.stored.version {

@@ -55,7 +55,10 @@ fn list(
                 let Ok(child) = entry.map_err(failed)?.file_name().into_string() else {
                     return Err(format!("a name in {shown} is not UTF-8; rename it"));
                 };
-                pending.push(format!("{name}/{child}"));
+                // Python writes this directory whenever it imports a module.
+                if child != "__pycache__" {
+                    pending.push(format!("{name}/{child}"));
+                }
                 entries += 1;
             }
         } else {

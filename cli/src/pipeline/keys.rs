@@ -1,7 +1,7 @@
 //! The key that `quorate pipeline run` derives for a run.
 //!
 //! In edition 1, it is `input-HASH`, from the definition and the input. `-HASH` follows if the commands name scripts, and `-envHASH`
-//! if they receive variables. In edition 2, it is `edition2-HASH`.
+//! if they receive variables. In edition 2, it is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
 
 use super::input::key;
 use quorate_work_queue::agent::stamp::Stamp;
@@ -16,6 +16,8 @@ const KIND: &str = "input";
 const WORK_KIND: &str = "edition2";
 /// Precedes the hash of the variables.
 const ENV: &str = "-env";
+/// Precedes the first forced stage.
+pub(super) const FROM: &str = "-from-";
 
 /// The names and values of `--env`.
 pub(super) type Env = [(OsString, OsString)];
@@ -151,7 +153,7 @@ pub(super) fn resumed_key(run: RunId) -> String {
 
 /// Whether a key comes from [`work_key`] or [`resumed_key`].
 pub(super) fn is_work_key(key: &str) -> bool {
-    let parts = key.split_once('-');
+    let parts = key.split(FROM).next().and_then(|it| it.split_once('-'));
     parts.is_some_and(|(kind, hash)| kind == WORK_KIND && is_hash(hash))
 }
 

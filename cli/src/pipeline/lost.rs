@@ -3,7 +3,7 @@
 use crate::errors::Failure;
 use futures::{Stream, StreamExt as _, stream};
 use quorate_work_queue::{
-    Blob, BlobError, Blobs, Error, ItemView, JobFilter, Queue, Run, RunView, State,
+    Blob, BlobError, Blobs, Error, ItemView, JobFilter, JobView, Queue, Run, RunView, State,
 };
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) async fn has_lost_files(
     view: &RunView,
 ) -> bool {
     let mut files = files_of(run.results()).await;
-    files.extend(inputs_of_jobs(queue, view, 0).await);
+    files.extend(inputs_of(queue, &open_jobs(queue, view).await).await);
     lacks_any(store, &files).await
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn until_lost(queue: &Queue, store: Option<Blobs>, run: &Run) -
         tokio::time::sleep(CHECK_EVERY).await;
         if let Some(store) = &store
             && let Ok(view) = run.view().await
-            && lacks_any(store, &inputs_of_jobs(queue, &view, 1).await).await
+            && lacks_any(store, &needed_files(queue, &view).await).await
         {
             return Failure::temporary(format!(
                 "files of run {} are no longer in the blob store; repeat the command to make them again",
@@ -45,9 +45,30 @@ pub(super) async fn until_lost(queue: &Queue, store: Option<Blobs>, run: &Run) -
     }
 }
 
-/// Returns the files of the unfinished and dead jobs that were returned to their queue at least `releases` times.
-async fn inputs_of_jobs(queue: &Queue, view: &RunView, releases: u32) -> Vec<Blob> {
-    let (mut files, mut jobs) = (Vec::new(), Vec::new());
+/// Returns the inputs of the jobs that workers have returned, and then also the declared files.
+async fn needed_files(queue: &Queue, view: &RunView) -> Vec<Blob> {
+    let mut jobs = open_jobs(queue, view).await;
+    jobs.retain(|job| job.releases > 0);
+    let mut files = inputs_of(queue, &jobs).await;
+    if !jobs.is_empty()
+        && let Ok(stored) = queue
+            .pipeline(view.pipeline.as_str(), Some(view.version))
+            .await
+    {
+        files.extend(
+            stored
+                .spec
+                .stages
+                .into_iter()
+                .flat_map(|it| it.stored_files.into_values()),
+        );
+    }
+    files
+}
+
+/// Returns some of the unfinished and dead jobs of a run.
+async fn open_jobs(queue: &Queue, view: &RunView) -> Vec<JobView> {
+    let mut jobs = Vec::new();
     for stage in &view.stages {
         let Some(name) = &stage.queue else { continue };
         let counts = stage.counts;
@@ -69,12 +90,16 @@ async fn inputs_of_jobs(queue: &Queue, view: &RunView, releases: u32) -> Vec<Blo
             jobs.extend(queue.get(*id).await);
         }
     }
-    for job in jobs.iter().filter(|job| job.releases >= releases) {
-        if let Some(stage) = job.stage.as_ref().filter(|it| it.run == view.id) {
-            files.extend_from_slice(&job.job.inputs);
-            if stage.kind.combines() {
-                files.extend(files_of(queue.job_items(job.id)).await);
-            }
+    jobs.retain(|job| job.stage.as_ref().is_some_and(|it| it.run == view.id));
+    jobs
+}
+
+async fn inputs_of(queue: &Queue, jobs: &[JobView]) -> Vec<Blob> {
+    let mut files = Vec::new();
+    for job in jobs {
+        files.extend_from_slice(&job.job.inputs);
+        if job.stage.as_ref().is_some_and(|it| it.kind.combines()) {
+            files.extend(files_of(queue.job_items(job.id)).await);
         }
     }
     files

@@ -253,6 +253,7 @@ fn held(id: RunId, job: JobId, mode: Mode) -> Failure {
     Failure::refused(format!(
         "{problem}. `quorate jobs get {job} --local` shows the output of one.\n\
          Repeat this command to run the dead jobs again, with the current commands of the pipeline. To continue without that \
-         job, first run `quorate jobs skip {job} --local`."
+         job, first run `quorate jobs skip {job} --local`. A skip applies only to this run; if it completes the run, \
+         `quorate pipeline results` copies the results."
     ))
 }

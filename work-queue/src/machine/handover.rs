@@ -441,8 +441,10 @@ impl QueueStateMachine {
         };
         let stage = &self.pipelines.spec(link.run).stages[link.stage];
         let (drop, routes) = handover.map_or((false, &[][..]), |it| (it.drop, &it.routes));
+        // The worker of a stage without a command can read both from the run and the pipeline.
+        let needs_agent = stage.is_runnable() && stage.params.len() + stage.files.len() > 0;
         Some(match stage.kind {
-            _ if done.cache.is_none() && !(stage.params.is_empty() && stage.files.is_empty()) => {
+            _ if done.cache.is_none() && needs_agent => {
                 "the worker ignores the params and files of the stage; serve it with `quorate pipeline work` or `quorate work` of version 0.1.2 or later"
             }
             StageKind::Reduce if drop => "a reduce job must produce one item; leave out drop",

@@ -71,6 +71,11 @@ impl Directory<'_> {
         let record = Record::read(self.path, self.pipeline)?;
         let (scope, origins) = self.scope(&record, run)?;
         let wanted = names::wanted(&run.items, &run.files, &origins);
+        if record.files.is_empty() {
+            // The pipeline may have written here before it had an edition.
+            let own = BTreeSet::from_iter(wanted.iter().map(|it| Path::new(&it.path)));
+            super::copy_warnings::of_other_runs(self.path, &own, false);
+        }
         self.write(&record, &scope, wanted, run.store.as_ref())
             .await
     }

@@ -51,7 +51,7 @@ impl Root {
         let name = name.and_then(Path::to_str).filter(|it| is_plain(it));
         name.map(str::to_owned).ok_or_else(|| {
             Failure::refused(format!(
-                "the input {} is not below {}, whose results are in {}; move it there, or name another directory with --to",
+                "the input {} is not below {}, whose results are in {}; move it there, or name another directory with --to. A pattern in quotes, such as 'in/**/*', also admits later subdirectories",
                 input.display(),
                 self.inputs.display(),
                 self.results.display()

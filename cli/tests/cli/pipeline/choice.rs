@@ -41,6 +41,33 @@ fn only_resume_keeps_the_work_of_an_old_command() {
 }
 
 #[test]
+fn an_interrupted_from_continues_and_applies_to_the_run_that_replaces_it() {
+    let project = Project::new(&[]);
+    let script = r#"s=$WORK_INPUT_STEM; printf $s >> "$DIR/ran"; test ! -e "$DIR/slow-$s" || sleep 60; cp "$DIR/v" "$out/$s""#;
+    let spec = json!({"edition": 2, "stages": [stage("s", "map", &[], script)]});
+    for (name, text) in [
+        ("p.yaml", &*spec.to_string()),
+        ("in/a", "a"),
+        ("in/b", "b"),
+        ("v", "old"),
+    ] {
+        project.write(name, text);
+    }
+    project.ends(0, RUN);
+    for (name, text) in [("v", "new"), ("slow-b", ""), ("ran", "")] {
+        project.write(name, text);
+    }
+    for started in ["ab", "abb"] {
+        let _killed = project.start("log", &format!("{RUN} --slots 1 --from s"));
+        until(started, || project.read("ran") == started);
+    }
+    std::fs::remove_file(project.path("slow-b")).unwrap();
+    project.write("in/c", "c");
+    project.ends(0, RUN);
+    assert_eq!(project.read("out/b"), "new");
+}
+
+#[test]
 fn a_run_with_a_key_does_not_continue_with_other_work() {
     let run = format!("{RUN} --key monday");
     let project = held(&run);

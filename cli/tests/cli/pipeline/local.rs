@@ -14,7 +14,7 @@ use tempfile::TempDir;
 pub(super) struct Project(TempDir);
 
 /// A command that is killed if the test fails.
-struct Running(Option<Child>);
+pub(super) struct Running(Option<Child>);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -59,7 +59,7 @@ impl Project {
     }
 
     /// Starts `quorate` with the words of `line`. Its output goes to `LOG.out` and `LOG.err`.
-    fn start(&self, log: &str, line: &str) -> Running {
+    pub(super) fn start(&self, log: &str, line: &str) -> Running {
         let file = |end| std::fs::File::create(self.path(&format!("{log}.{end}"))).unwrap();
         let mut command = clean_command(&quorate());
         command

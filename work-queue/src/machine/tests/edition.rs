@@ -192,6 +192,17 @@ fn a_key_continues_an_unfinished_run_with_the_same_parameters_and_can_leave_a_co
 }
 
 #[test]
+fn a_worker_that_knows_no_parameters_cannot_complete_a_command_that_has_some() {
+    let mut rig = Rig::new();
+    let stage = json!({"queue": "q", "shell": "x", "params": {"n": "1"}});
+    rig.run(put(json!({"edition": 2}), stage)).unwrap();
+    rig.start(NewRun::new(items("x"))).unwrap();
+    let lease = rig.lease_one();
+    let error = rig.settle(lease.id, complete("r")).unwrap_err();
+    assert!(error.detail.contains("ignores the params"), "{error}");
+}
+
+#[test]
 fn a_run_forces_the_named_stage_and_those_that_receive_its_items() {
     let mut rig = Rig::new();
     rig.put_pipeline(spec(json!([
