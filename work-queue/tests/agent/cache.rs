@@ -113,7 +113,7 @@ async fn nothing_is_stored_if_a_job_changes_its_script_or_a_declared_file() {
     project.write("logo", "1");
     let file = one_stage("files = ['logo']\ncommand = ['sh', '-e', 'step.sh']");
     for change in [
-        "echo >>step.sh",
+        &format!("echo >>{:?}", project.bench.path("step.sh")),
         "chmod +w $f; printf 2 >$f",
         "touch $f.index",
     ] {
@@ -136,7 +136,7 @@ async fn edition_1_finds_a_copy_of_a_relative_script_and_emits_no_byte_order_mar
     let project = Project::new().await;
     let script = "printf '\u{feff}a\\r\\n\u{feff}\u{feff}b' >>emit; echo >>\"$0\"\n";
     project.write("scripts/a.sh", script);
-    let file = "[[stages]]\nname = 'a'\ncommand = ['sh', '-c', 'sh scripts/a.sh']";
+    let file = "[[stages]]\nname = 'a'\ncommand = ['sh', 'scripts/a.sh']";
     assert_eq!(project.run("p", file, one_item()).await.results, ["a", "b"]);
     assert_eq!(
         std::fs::read_to_string(project.bench.path("scripts/a.sh")).unwrap(),

@@ -18,7 +18,7 @@ fn project(shell: &str, files: &[&str]) -> Project {
 
 #[test]
 fn a_job_that_writes_to_the_path_of_a_script_changes_only_its_copy() {
-    let project = project("cp $WORK_INPUT q.sql; cat q.sql > $WORK_OUTPUT_DIR/r", &[]);
+    let project = project("cp input/a q.sql; cat q.sql > output/r", &[]);
     project.write("q.sql", "mine");
     project.ends(0, RUN);
     assert_eq!(
@@ -31,8 +31,7 @@ fn a_job_that_writes_to_the_path_of_a_script_changes_only_its_copy() {
 fn a_result_of_a_module_that_was_edited_during_the_run_is_not_kept() {
     let edit = r#"if mkdir "$DIR/once"; then echo v=other > "$DIR/lib/m.sh"; fi"#;
     let project = project("sh ./step.sh", &["lib"]);
-    let step =
-        format!(r#". ./lib/m.sh; {edit}; . "$DIR/lib/m.sh"; printf $v > $WORK_OUTPUT_DIR/r"#);
+    let step = format!(r#". ./lib/m.sh; {edit}; . "$DIR/lib/m.sh"; printf $v > output/r"#);
     project.write("step.sh", &step);
     for expected in ["other", "own"] {
         project.write("lib/m.sh", "v=own");
@@ -43,7 +42,7 @@ fn a_result_of_a_module_that_was_edited_during_the_run_is_not_kept() {
 
 #[test]
 fn a_native_program_runs_in_its_own_place() {
-    let project = project("bin/sh -c 'printf %s $0' > $WORK_OUTPUT_DIR/r", &[]);
+    let project = project("bin/sh -c 'printf %s \"$0\"' > output/r", &[]);
     std::fs::create_dir(project.path("bin")).unwrap();
     std::os::unix::fs::symlink("/bin/sh", project.path("bin/sh")).unwrap();
     project.ends(0, RUN);
