@@ -34,6 +34,7 @@ class Cluster:
         for node in self.nodes:
             node.launch(quorate)
         self.wait_until_ready()
+        until("all members report their levels", lambda: all(it["levels"] for it in self.describe()["members"]))
         # A new cluster activates its highest level just after it becomes ready.
         self.first_level = self.highest_level()
         until("the first level is active", lambda: self.level() == self.first_level)

@@ -166,8 +166,7 @@ impl Wanted<'_> {
     /// Returns the reason why an unfinished run with the same derived key does not continue.
     async fn obstacle(&self, run: &RunView) -> Outcome<Option<&'static str>> {
         let (old, stages) = (self.spec_of(run).await?, &self.stored.spec.stages);
-        let is_cached = stages.iter().all(|it| it.cache != Some(false));
-        let is_cheap = is_cached && run.stages.iter().all(|it| it.skipped == 0);
+        let is_cheap = is_cheap_to_repeat(&self.stored.spec, run);
         let mut pairs = stages.iter().zip(&old.stages);
         Ok(if self.options.from.is_some() && is_stuck(run) {
             Some("--from starts a new run")
@@ -295,6 +294,12 @@ impl Wanted<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a new run would take all valid work of this one from the cache, and would not try a skipped job again.
+pub(super) fn is_cheap_to_repeat(spec: &PipelineSpec, run: &RunView) -> bool {
+    spec.stages.iter().all(|it| it.cache != Some(false))
+        && run.stages.iter().all(|it| it.skipped == 0)
 }
 
 fn is_replaceable(run: &RunView) -> bool {

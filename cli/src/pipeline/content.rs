@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
+#[derive(Clone)]
 pub(super) struct Content {
     /// They have no files before [`Content::hash`].
     pub(super) items: Vec<Item>,

@@ -165,7 +165,18 @@ impl Checked<'_> {
             .await
     }
 
-    async fn run_edition_2(mut self, mut content: Content) -> Outcome {
+    async fn run_edition_2(mut self, content: Content) -> Outcome {
+        if Box::pin(self.run_once(content.clone())).await? {
+            resume::say(
+                "the workers may have changed during that run, so a new one checks its results against the cache",
+            );
+            Box::pin(self.run_once(content)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the command has completed an earlier run on a cluster, which a second run can check without repeating valid work.
+    async fn run_once(&mut self, mut content: Content) -> Outcome<bool> {
         let (to, store) = self.connect(!content.files.is_empty()).await?;
         let store = store.or_else(|| readable_store(&to));
         let (queue, store, is_local) = (&to.queue, store.as_ref(), self.target.local);
@@ -221,7 +232,16 @@ impl Checked<'_> {
             }
         });
         self.follow(&to, (&run, &view), feeding, Some(&paths[..]), review)
-            .await
+            .await?;
+        let is_chosen = args.key.is_some() || args.resume.resume || args.resume.from.is_some();
+        let is_watched = args.watch || args.copy.to.is_some();
+        if is_local || is_chosen || !is_watched || !run.is_existing() {
+            return Ok(false);
+        }
+        Ok(super::choice::is_cheap_to_repeat(
+            &stored.spec,
+            &run.view().await?,
+        ))
     }
 
     /// Prints what a run would do. `spec` is used if the pipeline has no file.
