@@ -21,33 +21,36 @@
 //! The supervisor blocks all signals, and is alone in its process group. If it receives one that ends a process, the sender has
 //! therefore chosen all processes of a service, and the command has received it too. The supervisor reports this with its exit
 //! code. A new line on the socket would break a running process whose program an upgrade has replaced.
+//!
+//! If the command is the client of a container engine, the engine and the name of the container precede `--`. The supervisor then
+//! also removes the container, and reports `container N` before the exit.
 
+#[doc(hidden)]
+pub mod container;
 mod control_group;
+mod process;
 #[doc(hidden)]
 pub mod script;
+
+pub use process::{main, run_if_supervisor};
 
 use crate::clock;
 use crate::lock;
 use crate::system::{self, is_end_pending};
 use crate::types::MonoInstant;
+use container::{Container, ContainerEnd};
 use control_group::ControlGroup;
 use futures::StreamExt as _;
-use nix::sys::signal::SigSet;
-use rustix::fs::Mode;
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group, umask,
-    waitid, waitpid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group, waitid,
+    waitpid,
 };
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::process::CommandExt as _;
+use std::io;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::process::{ExitCode, Stdio};
 use std::sync::Mutex;
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
@@ -59,9 +62,6 @@ pub const SUBCOMMAND: &str = "__exec";
 
 /// The interval at which the supervisor receives the current deadline.
 const EXTEND_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum time between two checks of the deadline. Timers stop while the host is suspended, but leases continue to
-/// expire.
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The time that a supervisor has to report the end of its command after the deadline. Then it is killed, because the
 /// command may have paused it.
 const OVERDUE_MAX: Duration = Duration::from_secs(3);
@@ -156,11 +156,28 @@ impl Helper {
         deadline: MonoInstant,
         isolation: Isolation,
     ) -> tokio::process::Command {
+        self.command_in(None, command, deadline, isolation)
+    }
+
+    /// Like [`Helper::command`], for a command that may create a container.
+    #[doc(hidden)]
+    pub fn command_in(
+        &self,
+        container: Option<&Container>,
+        command: &[OsString],
+        deadline: MonoInstant,
+        isolation: Isolation,
+    ) -> tokio::process::Command {
         let mut helper = tokio::process::Command::new(&self.program);
         helper
             .args(&self.args)
             .arg(deadline.0.to_string())
             .arg(isolation.to_argument())
+            .args(
+                container
+                    .iter()
+                    .flat_map(|it| [it.engine.as_os_str(), it.name.as_ref()]),
+            )
             .arg("--")
             .args(command);
         if isolation != Isolation::Shared {
@@ -213,6 +230,8 @@ pub struct Supervised {
     was_signaled: bool,
     /// The last deadline that was sent to the supervisor. Initially, this is the start time.
     deadline: MonoInstant,
+    container: Option<Container>,
+    container_end: Option<ContainerEnd>,
 }
 
 impl Supervised {
@@ -220,7 +239,16 @@ impl Supervised {
     ///
     /// # Errors
     /// The supervisor or the command cannot be started.
-    pub async fn start(mut command: tokio::process::Command) -> io::Result<Self> {
+    pub async fn start(command: tokio::process::Command) -> io::Result<Self> {
+        Self::start_in(None, command).await
+    }
+
+    /// Starts a command that [`Helper::command_in`] has prepared for the same container.
+    #[doc(hidden)]
+    pub async fn start_in(
+        container: Option<Container>,
+        mut command: tokio::process::Command,
+    ) -> io::Result<Self> {
         let (socket, stdin) = std::os::unix::net::UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let (reports, control) = UnixStream::from_std(socket)?.into_split();
@@ -250,6 +278,8 @@ impl Supervised {
             was_killed: false,
             was_signaled: false,
             deadline: clock::boottime(),
+            container,
+            container_end: None,
         };
         match started.next_report().await? {
             ("pid", pid) => started.group = Pid::from_raw(pid),
@@ -273,6 +303,7 @@ impl Supervised {
             tokio::select! {
                 report = self.next_report() => match report {
                     Ok(("exit", code)) => self.exit = Some(Exit::Code(code)),
+                    Ok(("container", end)) => self.container_end = Some(ContainerEnd::from_report(end)),
                     Ok((word, signal)) => {
                         self.exit = Some(Exit::Signal(signal));
                         self.was_killed = word == "killed";
@@ -313,6 +344,18 @@ impl Supervised {
         move || is_end_pending(Some(process?))
     }
 
+    /// Returns how the container has ended. Call it after [`Supervised::wait`].
+    #[doc(hidden)]
+    pub fn container_end(&self) -> Option<ContainerEnd> {
+        self.container_end
+    }
+
+    /// Returns the process ID of the supervisor, from which all processes of the command descend.
+    #[doc(hidden)]
+    pub fn id(&self) -> Option<u32> {
+        self.supervisor.id()
+    }
+
     /// Transmits a later deadline. Kills a supervisor that does not enforce the present one.
     fn extend(&mut self, deadline: MonoInstant) {
         if let Some(control) = &self.control
@@ -324,7 +367,11 @@ impl Supervised {
                 self.deadline = deadline;
             }
         }
-        if clock::boottime().saturating_duration_since(self.deadline) > OVERDUE_MAX {
+        let overdue_max = self
+            .container
+            .as_ref()
+            .map_or(OVERDUE_MAX, |_| container::END_MAX);
+        if clock::boottime().saturating_duration_since(self.deadline) > overdue_max {
             // Fails if the supervisor has exited.
             let _ = self.supervisor.start_kill();
         }
@@ -356,7 +403,11 @@ impl Supervised {
             | WaitIdOptions::STOPPED
             | WaitIdOptions::NOHANG
             | WaitIdOptions::NOWAIT;
-        let give_up = Instant::now() + END_MAX;
+        let give_up = Instant::now()
+            + self
+                .container
+                .as_ref()
+                .map_or(END_MAX, |_| container::RETRY_MAX);
         while matches!(waitid(WaitId::Pid(pid), changed), Ok(None)) && Instant::now() < give_up {
             std::thread::sleep(END_INTERVAL);
         }
@@ -372,7 +423,11 @@ impl Supervised {
             // Fails if all processes of the group have ended.
             let _ = kill_process_group(group, Signal::KILL);
         }
+        let container = self.container.clone();
         move || {
+            if let Some(container) = container {
+                container.remove();
+            }
             end_orphans();
             // Dropping the control group removes it, which works only now that it is empty.
             drop(control_group);
@@ -386,7 +441,7 @@ impl Supervised {
             line.ok_or_else(|| io::Error::other("the supervisor of the command was killed"))?;
         let line = line.map_err(io::Error::other)?;
         let report = line.split_once(' ').and_then(|(word, number)| {
-            let known = ["pid", "error", "exit", "signal", "killed"];
+            let known = ["pid", "error", "exit", "signal", "killed", "container"];
             let word = known.into_iter().find(|known| *known == word)?;
             Some((word, number.parse().ok()?))
         });
@@ -398,6 +453,14 @@ impl Supervised {
 
 impl Drop for Supervised {
     fn drop(&mut self) {
+        if self.container.is_some() {
+            match self.supervisor.try_wait() {
+                // It must be left to remove the container, and no command in a container can pause it.
+                Ok(None) => return,
+                Ok(Some(status)) if status.success() => self.exit = Some(Exit::Code(0)),
+                _ => {}
+            }
+        }
         let adopts_orphans = match (&mut *lock(&SUPERVISORS), self.pid) {
             (Some(supervisors), Some(pid)) => {
                 supervisors.retain(|supervisor| *supervisor != pid);
@@ -425,181 +488,6 @@ impl Drop for Supervised {
                     self.end_without_supervisor()();
                 }
             }
-        }
-    }
-}
-
-/// Runs as a supervisor if the program was started as one. Call it first in `main`, and return its exit code.
-pub fn run_if_supervisor() -> Option<ExitCode> {
-    let mut args = std::env::args_os().skip(1);
-    (args.next()? == SUBCOMMAND).then(|| main(args))
-}
-
-/// Runs as a supervisor. The arguments are the deadline, the isolation, `--`, the command, and its arguments.
-pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
-    let deadline = args.next().and_then(|text| text.to_str()?.parse().ok());
-    let isolation = args.next().and_then(|text| Isolation::parse(&text));
-    let (Some(deadline), Some(isolation), Some(command)) = (deadline, isolation, args.nth(1))
-    else {
-        let _ = writeln!(io::stderr(), "usage: DEADLINE ISOLATION -- COMMAND…");
-        return ExitCode::from(2);
-    };
-    let mut command = std::process::Command::new(command);
-    command.args(args);
-    let supervised = prepare(&mut command, isolation)
-        .and_then(|()| supervise(MonoInstant(deadline), &mut command));
-    match supervised {
-        Ok(()) if is_end_pending(None) == Some(true) => ExitCode::from(EXIT_SIGNALED),
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            end_children(children);
-            let _ = writeln!(io::stderr(), "cannot supervise the command: {error}");
-            ExitCode::from(70)
-        }
-    }
-}
-
-/// Adopts the processes that the command leaves, and applies the isolation.
-fn prepare(command: &mut std::process::Command, isolation: Isolation) -> io::Result<()> {
-    system::adopt_orphans()?;
-    if isolation != Isolation::Shared {
-        umask(Mode::RWXG | Mode::RWXO);
-        // The list includes the descriptor of the directory itself. That one is already closed when the loop runs, so errors are
-        // ignored.
-        let open: Vec<i32> = std::fs::read_dir(system::OPEN_FILES)?
-            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-            .collect();
-        for inherited in open.into_iter().filter(|fd| *fd > 2) {
-            let _ = nix::unistd::close(inherited);
-        }
-    }
-    if let Isolation::User { uid, gid } = isolation {
-        system::prepare_other_user()?;
-        command.uid(uid).gid(gid);
-    }
-    Ok(())
-}
-
-enum Event {
-    Extended(MonoInstant),
-    Terminate,
-    /// The socket is closed or contains an invalid line.
-    Closed,
-    /// The command has exited. It is still a zombie.
-    Exited(Exit),
-}
-
-fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> io::Result<()> {
-    let mut socket = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let mut control_group = ControlGroup::enter();
-    let child = if deadline > clock::boottime() {
-        command.process_group(0).stdin(Stdio::null()).spawn()
-    } else {
-        Err(Errno::TIMEDOUT.into())
-    };
-    // Only SIGKILL can end the supervisor now. The command does not inherit the signal mask, because it has already started.
-    let _ = SigSet::all().thread_block();
-    control_group = control_group.filter(ControlGroup::leave);
-    let mut child = match child {
-        Ok(child) => child,
-        Err(error) => {
-            let _ = writeln!(socket, "error {}", error.raw_os_error().unwrap_or(0));
-            return Ok(());
-        }
-    };
-    let group = Pid::from_child(&child);
-    // If the parent has ended, the reader below detects it.
-    let _ = writeln!(socket, "pid {}", group.as_raw_nonzero());
-
-    let (events, received) = channel();
-    let lines = BufReader::new(socket.try_clone()?);
-    let reader = events.clone();
-    std::thread::Builder::new().spawn(move || {
-        for line in lines.lines().map_while(Result::ok) {
-            let event = match line.parse() {
-                Ok(deadline) => Event::Extended(MonoInstant(deadline)),
-                Err(_) if line == "term" => Event::Terminate,
-                Err(_) => break,
-            };
-            let _ = reader.send(event);
-        }
-        let _ = reader.send(Event::Closed);
-    })?;
-    std::thread::Builder::new().spawn(move || {
-        if let Ok(exit) = await_exit(group) {
-            let _ = events.send(Event::Exited(exit));
-        }
-    })?;
-
-    let kill = || {
-        if let Some(control_group) = &control_group {
-            control_group.kill();
-        }
-        // The command may have joined another process group.
-        let _ = kill_process(group, Signal::KILL);
-        // Fails if all processes of the group have ended.
-        let _ = kill_process_group(group, Signal::KILL);
-    };
-    let mut has_killed = false;
-    let exit = loop {
-        let mut left = deadline
-            .saturating_duration_since(clock::boottime())
-            .min(CHECK_INTERVAL);
-        if left.is_zero() {
-            kill();
-            has_killed = true;
-            left = CHECK_INTERVAL;
-        }
-        match received.recv_timeout(left) {
-            Ok(Event::Extended(later)) => deadline = deadline.max(later),
-            Ok(Event::Terminate) => {
-                let _ = kill_process_group(group, Signal::TERM);
-                let _ = kill_process_group(group, Signal::CONT);
-            }
-            Ok(Event::Closed) => deadline = MonoInstant(0),
-            Ok(Event::Exited(exit)) => break exit,
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err(Errno::CHILD.into()),
-        }
-    };
-    // Processes that the command has started end with it. They are killed before the command is reaped, because an unrelated
-    // process can reuse the group ID after that.
-    kill();
-    child.wait()?;
-    end_children(children);
-    let (word, number) = match exit {
-        Exit::Code(code) => ("exit", code),
-        Exit::Signal(signal) if has_killed && signal == Signal::KILL.as_raw() => ("killed", signal),
-        Exit::Signal(signal) => ("signal", signal),
-    };
-    let _ = writeln!(socket, "{word} {number}");
-    Ok(())
-}
-
-/// Waits until the command exits. Reaps the orphans that end earlier.
-fn await_exit(command: Pid) -> io::Result<Exit> {
-    let exited = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-    loop {
-        match waitid(WaitId::All, exited) {
-            Ok(_) | Err(Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-        // macOS can also report a process that is only stopped.
-        let status = waitid(WaitId::Pid(command), exited | WaitIdOptions::NOHANG)?;
-        if let Some(status) = status.filter(|status| !status.stopped()) {
-            return Ok(match status.exit_status() {
-                Some(code) => Exit::Code(code),
-                None => Exit::Signal(status.terminating_signal().unwrap_or(0)),
-            });
-        }
-        let mut reaped = false;
-        for orphan in children().into_iter().filter(|child| *child != command) {
-            reaped |= matches!(waitpid(Some(orphan), WaitOptions::NOHANG), Ok(Some(_)));
-        }
-        if !reaped {
-            // The child that has exited may be invisible in `/proc` if it belongs to another user. The sleep prevents a busy
-            // loop.
-            std::thread::sleep(CHECK_INTERVAL);
         }
     }
 }
