@@ -15,7 +15,11 @@ pub fn notes(stage: &Stage) -> String {
     ];
     let mut notes = Vec::from_iter(flags.into_iter().flatten().map(str::to_owned));
     let params = stage.params.iter().map(|(name, it)| format!("{name}={it}"));
-    for list in [&Vec::from_iter(params), &stage.files] {
+    for list in [
+        stage.image.as_slice(),
+        &Vec::from_iter(params),
+        &stage.files,
+    ] {
         for text in list.iter().take(NOTED_MAX) {
             notes.push(match text.char_indices().nth(NOTE_CHARS_MAX) {
                 Some((end, _)) => format!("{}…", &text[..end]),

@@ -78,8 +78,8 @@ pub use machine::types::{
     PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent, QueueView, Rate,
     Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView, Schedule,
     ScheduleView, Settings, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
-    StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView,
-    limits,
+    StageResources, StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue,
+    WorkerState, WorkerView, limits,
 };
 pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, StageItem};
 #[doc(hidden)]

@@ -15,9 +15,9 @@ use crate::machine::{
     OnDeadDependency, Order, Origin, Overlap, PipelineSpec, PipelineView, Position, Progress,
     Quarantine, Query, QueueEvent, QueueView, Redrive, Renewal, Renewed, Reply, Resource,
     Resources, Rule, RunId, RunState, RunView, Schedule, ScheduleView, SessionId, Settings, Settle,
-    Settled, Settlement, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind, StageState,
-    StageView, State, Subject, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView,
-    unexpected_reply,
+    Settled, Settlement, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
+    StageResources, StageState, StageView, State, Subject, Tick, Waiting, WorkerJob, WorkerQueue,
+    WorkerState, WorkerView, unexpected_reply,
 };
 use crate::methods::methods;
 use bytes::Bytes;
@@ -320,7 +320,7 @@ enums! {
     Overlap = Overlap { Allow Hold Skip } + Allow
     StageKind = StageKind { Map Copier Filter Splitter Sharder Merger Join Reduce } + Map
     JoinBy = JoinBy { Input }
-    CacheAction = CacheAction { Bypass Store Reuse } + Bypass
+    CacheAction = CacheAction { Bypass Store Reuse Unpinned } + Bypass
     RunState = RunState { Open Running Held Completed Cancelled }
     StageState = StageState { Waiting Running Held Completed Cancelled }
 }
@@ -397,8 +397,9 @@ messages! {
     PipelineSpec = PipelineSpec { name stages retention_ms free_intermediate_files edition cache_retention_ms cache_max_bytes }
     Stage = Stage {
         name kind from queue command http label values drop_exit_code routes shards group job emits
-        publish by shell params files stored_files cache
+        publish by shell params files stored_files cache image resources
     }
+    StageResources = StageResources { cpu memory gpu }
     StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent timeout_ms }
     PipelineView = Pipeline { name version spec, created = created_ms }
     Item = Item { payload payload_is_json inputs labels }
@@ -409,7 +410,7 @@ messages! {
         id pipeline version key state items open stages eta_ms revision fingerprint params,
         created = created_ms, finished = finished_ms, requested = requested_ms
     }
-    StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms cached mixed }
+    StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms cached mixed unpinned }
     ItemView = RunItem { stage path item }
     Settle = Settlement { lease session, settlement = outcome }
     Renewal = HeartbeatRequest { session number leases progress progress_only }

@@ -13,11 +13,11 @@ use crate::pipeline::results::Results;
 use crate::pipeline::resume::Resume;
 use crate::pipeline::start::Start;
 use crate::pipeline::watch::{Mode, WatchOptions};
-use crate::pipeline::{graph, stale, workers};
+use crate::pipeline::{graph, image_env, stale, workers};
 use crate::runtime::block_on;
 use crate::view::{List, RunReport, nodes};
 use clap::{Args, Subcommand};
-use quorate_work_queue::agent::{self, JobExecutor};
+use quorate_work_queue::agent::{self, Images, JobExecutor, OwnImage};
 use quorate_work_queue::{Error, Name, Run, RunId, Stage};
 use std::path::{Path, PathBuf};
 
@@ -140,6 +140,12 @@ struct Work {
     /// Serve only these shards, from 0
     #[arg(long, value_name = "N", num_args = 1.., value_delimiter = ',')]
     shard: Vec<u32>,
+    /// This worker already runs in this image, and starts no containers; results are cached only if it has a digest
+    #[arg(long, value_name = "IMAGE", conflicts_with = "engine")]
+    in_image: Option<String>,
+    /// The variables of that image for the commands, as `env -0` prints them
+    #[arg(long, value_name = "FILE", requires = "in_image")]
+    image_env: Option<PathBuf>,
     #[command(flatten)]
     options: WorkerOptions,
 }
@@ -327,6 +333,12 @@ impl Work {
             return Err(Failure::usage(text));
         }
         let dir = self.file.parent().unwrap_or(&self.file);
+        let mut images = Images::with_program(self.options.engine.clone());
+        let env = self
+            .image_env
+            .as_deref()
+            .map_or(Ok(Vec::new()), image_env::read)?;
+        images.own = self.in_image.map(|reference| OwnImage { reference, env });
         let task = JobExecutor::Command(Vec::new());
         self.options.run(
             name.as_str(),
@@ -340,7 +352,15 @@ impl Work {
                         .provides
                         .labels(Stage::SHARD, shards.iter().map(String::as_str));
                 }
-                agent::run_stages(queue, (&name, &spec, dir), &self.stage, config, shutdown).await
+                agent::run_stages_in(
+                    &images,
+                    queue,
+                    (&name, &spec, dir),
+                    &self.stage,
+                    config,
+                    shutdown,
+                )
+                .await
             },
         )
     }

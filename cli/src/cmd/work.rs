@@ -13,7 +13,7 @@ use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, ops, telemetry};
 use quorate_core::types::Name;
 use quorate_work_queue::agent::{
-    self, DisplayMode, JobExecutor, StartError, StdoutUse, User, supervisor,
+    self, DisplayMode, Images, JobExecutor, StartError, StdoutUse, User, supervisor,
 };
 use quorate_work_queue::server::VERSION;
 use quorate_work_queue::{CancellationToken, Queue, WorkerReport};
@@ -96,8 +96,11 @@ pub(crate) struct Work {
     )]
     command: Vec<OsString>,
     /// Post each payload to this endpoint on this host instead
-    #[arg(long, value_name = "URL", conflicts_with_all = ["env", "user", "stdout"])]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["env", "user", "stdout", "image"])]
     http: Option<String>,
+    /// Run each attempt in a container of this image, with Docker or Podman
+    #[arg(long, value_name = "IMAGE")]
+    image: Option<String>,
     #[command(flatten)]
     options: WorkerOptions,
 }
@@ -127,6 +130,9 @@ pub(super) struct WorkerOptions {
     /// temporary files
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
+    /// The container engine for images; by default the first of docker and podman that works
+    #[arg(long, value_name = "PROGRAM")]
+    pub(super) engine: Option<OsString>,
     /// Time between SIGTERM and SIGKILL for a command that must stop
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = crate::parse::time)]
     kill_grace: Duration,
@@ -157,6 +163,7 @@ impl Work {
             Some(url) => JobExecutor::Http(url),
             None => JobExecutor::Command(self.command),
         };
+        let images = Images::with_program(self.options.engine.clone());
         self.options.run(
             self.queue.as_str(),
             task,
@@ -168,7 +175,7 @@ impl Work {
                 {
                     output.status(note);
                 }
-                agent::run(queue, config, shutdown).await
+                agent::run_in((&images, self.image.as_deref()), queue, config, shutdown).await
             },
         )
     }

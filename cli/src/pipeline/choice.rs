@@ -27,7 +27,8 @@ pub(super) struct Wanted<'a> {
     pub(super) is_local: bool,
 }
 
-const OTHER_WORK: &str = "it has other inputs, parameters, commands, scripts, files or variables";
+const OTHER_WORK: &str =
+    "it has other inputs, parameters, commands, images, scripts, files or variables";
 
 impl Wanted<'_> {
     /// Returns the run for a derived key, and cancels the runs that it replaces.
@@ -171,7 +172,7 @@ impl Wanted<'_> {
         Ok(if self.options.from.is_some() && is_stuck(run) {
             Some("--from starts a new run")
         } else if run.stages.iter().any(|it| it.mixed) {
-            Some("its jobs ran with different scripts or variables")
+            Some("its jobs ran with different images, scripts or variables")
         } else if !stages
             .iter()
             .map(work_of)
@@ -299,7 +300,7 @@ impl Wanted<'_> {
 /// Whether a new run would take all valid work of this one from the cache, and would not try a skipped job again.
 pub(super) fn is_cheap_to_repeat(spec: &PipelineSpec, run: &RunView) -> bool {
     spec.stages.iter().all(|it| it.cache != Some(false))
-        && run.stages.iter().all(|it| it.skipped == 0)
+        && run.stages.iter().all(|it| it.skipped == 0 && !it.unpinned)
 }
 
 fn is_replaceable(run: &RunView) -> bool {

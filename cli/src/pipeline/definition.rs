@@ -85,7 +85,12 @@ impl Definition {
             Err(error) if error.code == Code::NotFound => None,
             stored => Some(stored?),
         };
-        if spec.is_edition_2() || spec.stages.iter().any(|it| it.publish || it.by.is_some()) {
+        if spec.is_edition_2()
+            || spec
+                .stages
+                .iter()
+                .any(|it| it.publish || it.by.is_some() || it.image.is_some())
+        {
             // An older server or sidecar would store the definition without the fields that it does not know.
             let key = CacheKey {
                 item: "probe".into(),

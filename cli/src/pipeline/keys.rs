@@ -1,7 +1,7 @@
 //! The key that `quorate pipeline run` derives for a run.
 //!
 //! In edition 1, it is `input-HASH`, from the definition and the input. `-HASH` follows if the commands name scripts, and `-envHASH`
-//! if they receive variables. In edition 2, it is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
+//! if they receive variables or run in local images. In edition 2, it is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
 
 use super::input::key;
 use quorate_work_queue::agent::stamp::Stamp;
@@ -30,6 +30,7 @@ const ADDED_FIELDS: &[&str] = &[
     r#","publish":false"#,
     r#","by":null"#,
     r#","shell":null,"params":{},"files":[],"stored_files":{},"cache":null"#,
+    r#","image":null,"resources":null"#,
     r#","edition":null,"cache_retention_ms":null,"cache_max_bytes":null"#,
 ];
 
@@ -160,7 +161,7 @@ pub(super) fn is_work_key(key: &str) -> bool {
 /// Returns a stage without the parts that cannot change its results.
 pub(super) fn work_of(stage: &Stage) -> Stage {
     let mut stage = stage.clone();
-    stage.job = StageJob::default();
+    (stage.job, stage.resources) = (StageJob::default(), None);
     for file in stage.stored_files.values_mut() {
         file.uri = "".into();
     }
@@ -194,6 +195,10 @@ pub(super) fn scripts(stage: &Stage, dir: &Path) -> Vec<Vec<u8>> {
             .filter(move |it| it != argument);
         std::iter::once(argument.as_str()).chain(parts)
     });
+    if stage.image.is_some() {
+        let paths = agent::script_paths(stage, dir, &[]);
+        return paths.iter().filter_map(|path| script(path)).collect();
+    }
     // A name without a slash is looked up in the PATH, or in the empty working directory of a job.
     let paths = words.filter(|word| word.contains('/'));
     paths.filter_map(|path| script(&dir.join(path))).collect()

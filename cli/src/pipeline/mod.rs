@@ -12,6 +12,7 @@ mod directory;
 mod feed;
 mod forecast;
 pub(crate) mod graph;
+pub(crate) mod image_env;
 pub(crate) mod input;
 mod keys;
 mod lost;

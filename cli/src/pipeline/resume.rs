@@ -7,6 +7,7 @@ use crate::errors::{Failure, Outcome};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::text::count;
+use quorate_work_queue::agent::pinned_digest;
 use quorate_work_queue::{
     Code, Name, NewRun, PipelineSpec, PipelineView, Queue, Run, RunState, RunView, Stage,
 };
@@ -89,7 +90,15 @@ impl Resume {
             let own = key_of(run).filter(|it| derived.has_commands_of(it));
             key = own.filter(|_| !is_resumed).unwrap_or(key);
         }
-        let again = self.from.is_some() && same.is_some_and(|run| run.state.is_final());
+        let mut images = stored
+            .spec
+            .stages
+            .iter()
+            .filter_map(|it| it.image.as_deref());
+        let unpinned =
+            images.find(|it| !is_local && own_key.is_none() && pinned_digest(it).is_none());
+        let again = (self.from.is_some() || unpinned.is_some())
+            && same.is_some_and(|run| run.state.is_final());
         if is_local && !is_resumed && (again || find(&|_, other| other == key).is_none()) {
             refuse_beside_unfinished(&runs)?;
         }
@@ -117,6 +126,10 @@ impl Resume {
             say(format_args!(
                 "run {} has the same key and is {}; {remedy}to start another run, pass another --key",
                 view.id, view.state
+            ));
+        } else if let (Some(image), true) = (unpinned, again) {
+            say(format_args!(
+                "a new run has started, because {image} may have been rebuilt; pin it by its digest, or write edition = 2"
             ));
         } else if again {
             say(
@@ -289,6 +302,7 @@ pub(super) async fn store(
             it.queue.clone(),
             it.command.clone(),
             it.http.clone(),
+            (it.image.clone(), it.resources.clone()),
         )
     };
     let needs_restart = before.is_some_and(|before| {
@@ -335,7 +349,7 @@ fn summary(before: &RunView, after: &RunView, changes: &[Change]) -> String {
             parts.push(format!("keeps {kept}, even if its script has changed"));
         } else if completed > 0 && *change == Change::Variables {
             parts.push(format!(
-                "keeps {kept} that may have had other values of --env, which `--from {name}` would repeat"
+                "keeps {kept} that may have had other values of --env or another image, which `--from {name}` would repeat"
             ));
         } else if completed > 0 && *change == Change::Command {
             parts.push(format!(

@@ -60,11 +60,17 @@ pub(super) fn warn_of_changed_work(
         (false, false) => "",
     };
     for (stage, (before, after)) in view.stages.iter().zip(before.iter().zip(after)) {
+        if stage.unpinned {
+            say(format_args!(
+                "stage {} is not cached, because the digest of its image is unknown; pin the image, as in NAME@sha256:DIGEST",
+                stage.name
+            ));
+        }
         let (problem, condition) = if before != after {
             ("a script has changed during the run", "")
         } else if stage.mixed && !is_resumed {
             (
-                "its jobs ran with different scripts or variables",
+                "its jobs ran with different images, scripts or variables",
                 " once all workers have the same ones",
             )
         } else {

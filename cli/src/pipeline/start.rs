@@ -25,6 +25,7 @@ use clap::{ArgGroup, Args};
 use quorate_work_queue::agent::Forecast;
 use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView};
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -82,6 +83,8 @@ struct Checked<'a> {
     params: BTreeMap<String, String>,
     /// The workers of a local run.
     workers: Option<Workers>,
+    /// The digests of their images.
+    images: BTreeMap<String, String>,
 }
 
 impl Start {
@@ -114,6 +117,10 @@ impl Start {
         spec.check_run(&params, None)?;
         stale::warn_of_undeclared_files(&spec, &definition.dir, &self.workers.env());
         stale::warn_of_files_in_params(&spec, &params);
+        let images = match &workers {
+            Some(workers) => Box::pin(workers.images.digests(&spec, !self.dry_run)).await,
+            None => Ok(BTreeMap::new()),
+        };
         let command = Checked {
             args: self,
             target,
@@ -121,6 +128,7 @@ impl Start {
             definition,
             params,
             workers,
+            images: images.map_err(|error| Failure::config(error.detail))?,
         };
         let (copy, is_dry) = (&command.args.copy, command.args.dry_run);
         if !spec.is_edition_2() {
@@ -143,12 +151,20 @@ impl Start {
 }
 
 impl Checked<'_> {
+    /// Returns what the key of a run covers of its local workers: the variables of `--env`, and the images in the same form.
+    fn keyed_env(&self) -> Vec<(OsString, OsString)> {
+        let mut env = self.args.workers.env();
+        let images = self.images.iter();
+        env.extend(images.map(|(name, digest)| (format!("image={name}").into(), digest.into())));
+        env
+    }
+
     async fn run_edition_1(self, inputs: Vec<Input>, items: &Items) -> Outcome {
         let (args, is_local) = (&self.args, self.target.local);
         let (to, store) = self
             .connect(inputs.iter().any(|it| it.file.is_some()))
             .await?;
-        let (fingerprint, env) = (input::fingerprint(&inputs, items)?, args.workers.env());
+        let (fingerprint, env) = (input::fingerprint(&inputs, items)?, self.keyed_env());
         let input = (args.key.as_deref(), fingerprint);
         let opening = args
             .resume
@@ -186,7 +202,7 @@ impl Checked<'_> {
 
         let (args, definition) = (&self.args, &self.definition);
         let stored = resume::store(&to, definition, is_local).await?;
-        let (fingerprint, env) = (content.fingerprint(&self.params), args.workers.env());
+        let (fingerprint, env) = (content.fingerprint(&self.params), self.keyed_env());
         let stamps = script_stamps(&stored.spec, &definition.dir, &env);
         let wanted = Wanted {
             queue,
@@ -264,6 +280,7 @@ impl Checked<'_> {
             spec: self.definition.spec.as_ref().unwrap_or(spec),
             dir: &self.definition.dir,
             env: is_local.then_some(&env[..]),
+            images: is_local.then_some(&self.images),
             params: &self.params,
             from: self.args.resume.from.as_ref(),
         };

@@ -11,7 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::LogFormat;
 use quorate_core::runtime::{Settings, Shutdown, telemetry};
-use quorate_work_queue::agent::{self, DisplayMode, JobExecutor, supervisor};
+use quorate_work_queue::agent::{self, DisplayMode, Images, JobExecutor, supervisor};
 use quorate_work_queue::{Name, PipelineSpec, RunView, Stage};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ const SLOTS_MAX: u16 = 1_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct LocalOptions {
-    /// With --local: the jobs of each stage to execute concurrently; by default the number of cores
+    /// With --local: the jobs of each stage to execute concurrently; by default the number of cores, or as many as its resources allow
     #[arg(long, value_name = "N", requires = "local", value_parser = clap::value_parser!(u16).range(1..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
     /// With --local: a resource of this host, such as gpu=2; can be repeated
@@ -33,6 +33,9 @@ pub(crate) struct LocalOptions {
     /// With --local: pass this variable to the commands, with its present value or this one; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]", requires = "local")]
     env: Vec<OsString>,
+    /// With --local: the container engine for images; by default the first of docker and podman that works
+    #[arg(long, value_name = "PROGRAM", requires = "local")]
+    engine: Option<OsString>,
 }
 
 /// The workers for all stages of a pipeline.
@@ -42,6 +45,7 @@ pub(crate) struct Workers {
     /// The directory of the pipeline's file.
     dir: PathBuf,
     config: agent::Config,
+    pub(super) images: Images,
 }
 
 /// Runs a command that has such workers.
@@ -83,11 +87,14 @@ impl LocalOptions {
         config.worker = local::WORKER.to_owned();
         config.work_dir = local::path("work")?;
         (config.drain, config.display) = (STOP_MAX, DisplayMode::Off);
+        let mut images = Images::with_program(self.engine.clone());
+        images.fits_slots = self.slots.is_none();
         Ok(Workers {
             name,
             spec,
             dir: Path::new(file).parent().unwrap_or(Path::new("")).into(),
             config,
+            images,
         })
     }
 }
@@ -112,7 +119,8 @@ impl Workers {
             }
             let _stop = stop.clone().drop_guard();
             let pipeline = (&self.name, &self.spec, self.dir.as_path());
-            let stages = agent::run_stages(&to.queue, pipeline, &[], config, stop.clone());
+            let stages =
+                agent::run_stages_in(&self.images, &to.queue, pipeline, &[], config, stop.clone());
             Box::pin(stages).await.map(drop).map_err(Failure::config)
         };
         let waiting = async {

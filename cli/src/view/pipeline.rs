@@ -224,10 +224,12 @@ fn run_fields(run: &RunView) -> Table {
     let mixed = run.stages.iter().filter(|stage| stage.mixed);
     let mixed = mixed.map(|stage| {
         format!(
-            "{} (its jobs differ in their command, scripts, files, parameters or variables)",
+            "{} (its jobs differ in their command, image, scripts, files, parameters or variables)",
             stage.name
         )
     });
+    let unpinned = run.stages.iter().filter(|stage| stage.unpinned);
+    let unpinned = unpinned.map(|it| format!("{} (the digest of its image is unknown)", it.name));
     let took = run
         .finished
         .map(|end| duration(end.saturating_ms_since(run.created)));
@@ -242,6 +244,7 @@ fn run_fields(run: &RunView) -> Table {
         .field("items", run.items)
         .field_each("param", params)
         .field_each("mixed stage", mixed)
+        .field_each("uncached stage", unpinned)
         .field("created", instant(run.created))
         .field_if("took", took)
         .field_if("time left", run.eta_ms.map(duration))

@@ -1537,6 +1537,24 @@ pub struct Stage {
     /// In edition 2: whether an unchanged job takes its stored result. By default, a stage with a command does.
     #[prost(bool, optional, tag = "21")]
     pub cache: ::core::option::Option<bool>,
+    /// The container image in which workers run the command. The cluster only stores it. Needs machine level 3.
+    #[prost(string, optional, tag = "22")]
+    pub image: ::core::option::Option<::prost::alloc::string::String>,
+    /// The limits of each job of a stage with an image.
+    #[prost(message, optional, tag = "23")]
+    pub resources: ::core::option::Option<StageResources>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StageResources {
+    /// Processors, such as "2", "0.5" or "500m".
+    #[prost(string, optional, tag = "1")]
+    pub cpu: ::core::option::Option<::prost::alloc::string::String>,
+    /// Bytes, such as "4Gi" or "500M".
+    #[prost(string, optional, tag = "2")]
+    pub memory: ::core::option::Option<::prost::alloc::string::String>,
+    /// The jobs also require this amount of the resource `gpu`.
+    #[prost(uint32, optional, tag = "3")]
+    pub gpu: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Param {
@@ -1920,6 +1938,9 @@ pub struct StageStatus {
     /// Its completed jobs differ in their command, scripts, declared files, parameters or variables.
     #[prost(bool, tag = "14")]
     pub mixed: bool,
+    /// Whether a result was not cached because its worker did not know the digest of its image.
+    #[prost(bool, tag = "15")]
+    pub unpinned: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRunsRequest {
@@ -2545,6 +2566,8 @@ pub enum CacheAction {
     Store = 2,
     /// The entry of the key replaces the completion. If there is none, the job is released.
     Reuse = 3,
+    /// Nothing, because the worker does not know the digest of its image.
+    Unpinned = 4,
 }
 impl CacheAction {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2557,6 +2580,7 @@ impl CacheAction {
             Self::Bypass => "CACHE_ACTION_BYPASS",
             Self::Store => "CACHE_ACTION_STORE",
             Self::Reuse => "CACHE_ACTION_REUSE",
+            Self::Unpinned => "CACHE_ACTION_UNPINNED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2566,6 +2590,7 @@ impl CacheAction {
             "CACHE_ACTION_BYPASS" => Some(Self::Bypass),
             "CACHE_ACTION_STORE" => Some(Self::Store),
             "CACHE_ACTION_REUSE" => Some(Self::Reuse),
+            "CACHE_ACTION_UNPINNED" => Some(Self::Unpinned),
             _ => None,
         }
     }

@@ -6,6 +6,7 @@ use super::config::ShutdownTimes;
 use super::display::Entry;
 use super::emit::Emitter;
 use super::files::{self, Layout, io_failure};
+use super::image::{Image, engine_failure};
 use super::process::{Process, Variables};
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
@@ -106,6 +107,10 @@ impl<'a> Attempt<'a> {
             prepared = self.transfer(self.prepare(dir)) => prepared?,
             () = self.context.cancelled() => return Ok(Settlement::Release),
         };
+        let image = tokio::select! {
+            image = Box::pin(self.image()) => image?,
+            () = self.context.cancelled() => return Ok(Settlement::Release),
+        };
         let mut checkpoints = match self.lease.checkpoint {
             Some(_) => Checkpoints::new(&dir.dir, &prefix).await,
             None => Checkpoints::empty(&dir.dir, &prefix),
@@ -113,11 +118,16 @@ impl<'a> Attempt<'a> {
         checkpoints.key = self.keyed.map(KeyedJob::checkpoint_key);
         let emitter =
             Emitter::new(self, dir, &prefix).map_err(cannot_start("cannot watch for items"))?;
-        let mut process =
-            Process::start(self.setup, dir, self.lease, env, self.context.run_until())
-                .await
-                .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
-                .map_err(cannot_start("cannot start the command"))?;
+        let mut process = Process::start(
+            self.setup,
+            dir,
+            self.lease,
+            (&image, env),
+            self.context.run_until(),
+        )
+        .await
+        .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
+        .map_err(cannot_start("cannot start the command"))?;
         let (succeeded, can_emit) = (CancellationToken::new(), emitter.is_some());
         let emitting = async {
             match emitter {
@@ -173,7 +183,8 @@ impl<'a> Attempt<'a> {
         };
         let stage = self.lease.stage.as_deref();
         let is_dropped = stage.is_some_and(|stage| stage::drops(stage, exit));
-        if exit == Exit::Code(0) || is_dropped {
+        let fault = process.fault(exit, self.setup.config.slots);
+        if fault.is_none() && (exit == Exit::Code(0) || is_dropped) {
             succeeded.cancel();
             let has_emitted = tokio::select! {
                 biased;
@@ -219,8 +230,17 @@ impl<'a> Attempt<'a> {
         }
         Err(Failure {
             log: self.store_log(process.log(), &prefix).await,
-            ..failed(exit, &process.log_tail())
+            ..failed(exit, fault, &process.log_tail())
         })
+    }
+
+    async fn image(&self) -> Result<Image, Failure> {
+        let run = self.lease.stage.as_ref().map(|stage| stage.run);
+        match (self.keyed, self.setup.place.containers()) {
+            (Some(job), _) => Ok(job.image.clone()),
+            (None, Some(containers)) => containers.image(run).await.map_err(engine_failure),
+            (None, None) => Ok(Image::default()),
+        }
     }
 
     /// Stores the output of a command, if there is a blob store. If this fails, the attempt is reported without the log.
@@ -403,8 +423,8 @@ fn is_by_end_signal(exit: Exit) -> bool {
     signals.into_iter().any(is_cause)
 }
 
-/// Returns the outcome of a command that did not exit with 0.
-fn failed(exit: Exit, log_tail: &str) -> Failure {
+/// Returns the outcome of a command that did not succeed. A `fault` replaces the meaning of its exit code.
+fn failed(exit: Exit, fault: Option<Failure>, log_tail: &str) -> Failure {
     let error = match exit {
         Exit::Code(EXIT_RETRY) => "the command requested a later attempt (exit code 75)".to_owned(),
         Exit::Code(EXIT_DEAD) => "the command reported that no attempt can succeed".to_owned(),
@@ -415,12 +435,15 @@ fn failed(exit: Exit, log_tail: &str) -> Failure {
         Exit::Code(code) => (Some(code), None),
         Exit::Signal(signal) => (None, Some(signal)),
     };
-    Failure {
+    let own = Failure {
         retry: exit != Exit::Code(EXIT_DEAD),
+        uncounted: exit == Exit::Code(EXIT_RETRY),
+        ..Failure::new(error)
+    };
+    Failure {
         exit_code,
         signal,
         log_tail: log_tail.into(),
-        uncounted: exit == Exit::Code(EXIT_RETRY),
-        ..Failure::new(error)
+        ..fault.unwrap_or(own)
     }
 }

@@ -5,6 +5,7 @@ use super::cache::{Cache, Decision, KeyedJob};
 use super::display::{Entry, ProgressDisplay};
 use super::files::name_blob_setting;
 use super::http::Endpoint;
+use super::image::{Place, engine_failure};
 use super::scripts::{ScriptHashes, Scripts};
 use super::setup::Setup;
 use super::{Config, JobExecutor, StartError, checkpoint, stage};
@@ -13,6 +14,7 @@ use crate::machine::{Failure, Lease, Settlement};
 use crate::queue::Queue;
 use crate::worker::{Context, Handler};
 use async_trait::async_trait;
+use quorate_core::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -35,13 +37,16 @@ impl JobHandler {
     pub(super) async fn new(
         queue: &Queue,
         config: &Config,
-        dir: &Path,
+        (dir, place): (&Path, Place),
         display: Arc<ProgressDisplay>,
         shutdown: &CancellationToken,
     ) -> Result<Self, StartError> {
+        let place = Arc::new(place);
         let runner = match &config.task {
             JobExecutor::Http(url) => Runner::Http(Box::new(Endpoint::new(url)?)),
-            JobExecutor::Command(argv) => Runner::Command(Box::new(Setup::new(config, argv, dir)?)),
+            JobExecutor::Command(argv) => {
+                Runner::Command(Box::new(Setup::new(config, argv, dir, Arc::clone(&place))?))
+            }
         };
         let blobs = match &runner {
             Runner::Command(setup) => setup.blobs.clone(),
@@ -62,9 +67,20 @@ impl JobHandler {
                 .collect(),
             JobExecutor::Http(_) => Vec::new(),
         };
-        let hashes = ScriptHashes::new(Scripts::new(&command, dir, &config.env));
+        let mut scripts = Scripts::new(&command, dir, &config.env);
+        if place.has_image() {
+            scripts = scripts.in_image(place.containers().is_none());
+            if let Some(problem) = scripts.problem() {
+                return Err(Error::invalid(problem).into());
+            }
+        }
+        if let (Runner::Command(setup), Some(containers)) = (&runner, place.containers()) {
+            let prepared = shutdown.run_until_cancelled(Box::pin(containers.prepare(setup)));
+            prepared.await.transpose()?;
+        }
+        let hashes = ScriptHashes::new(scripts);
         Ok(Self {
-            cache: Box::new(Cache::new(queue.clone(), config.clone(), hashes)),
+            cache: Box::new(Cache::new(queue.clone(), config.clone(), hashes, place)),
             queue,
             runner,
             display,
@@ -78,6 +94,13 @@ impl JobHandler {
         entry: &Entry<'_>,
         context: &Context,
     ) -> Result<Settlement, Failure> {
+        if let Runner::Command(setup) = &self.runner
+            && let Some(containers) = setup.place.containers()
+        {
+            Box::pin(containers.recover(setup))
+                .await
+                .map_err(engine_failure)?;
+        }
         let info = match &lease.stage {
             Some(info) if stage::is_edition_2(lease) => info.clone(),
             _ => return self.execute(lease, None, entry, context).await,
@@ -122,6 +145,9 @@ impl JobHandler {
             Runner::Command(setup) => {
                 let scripts = match keyed {
                     Some(job) => job.scripts_to_place().await,
+                    None if setup.place.has_image() => {
+                        self.cache.hashes.scripts.to_place(true).await
+                    }
                     None if lease.stage.is_some() => {
                         self.cache.hashes.scripts.to_place(false).await
                     }

@@ -50,6 +50,7 @@ mod forecast;
 mod handler;
 mod helper;
 mod http;
+mod image;
 mod manifest;
 mod output;
 mod pipeline;
@@ -70,8 +71,10 @@ pub use display::DisplayMode;
 pub use error::StartError;
 pub use files::{is_flattened, output_names, output_paths};
 pub use forecast::{Forecast, StageForecast};
+#[doc(hidden)]
+pub use image::{Images, OwnImage, pinned_digest};
 pub use output::OutputObserver;
-pub use pipeline::run_stages;
+pub use pipeline::{run_stages, run_stages_in};
 // For the fuzzer.
 #[doc(hidden)]
 pub use progress::parse::Parser as ProgressParser;
@@ -95,8 +98,21 @@ pub async fn run(
     config: Config,
     shutdown: CancellationToken,
 ) -> Result<WorkerReport, StartError> {
+    run_in((&Images::default(), None), queue, config, shutdown).await
+}
+
+/// Like [`run`], but the command runs in this image, if there is one.
+#[doc(hidden)]
+pub async fn run_in(
+    (images, image): (&Images, Option<&str>),
+    queue: &Queue,
+    config: Config,
+    shutdown: CancellationToken,
+) -> Result<WorkerReport, StartError> {
+    let place = Box::pin(images.place(image, None)).await?;
     let display = Arc::new(ProgressDisplay::new(config.display));
-    let handler = JobHandler::new(queue, &config, Path::new(""), display, &shutdown).await?;
+    let handler =
+        JobHandler::new(queue, &config, (Path::new(""), place), display, &shutdown).await?;
     serve(&handler.queue.clone(), config, Arc::new(handler), shutdown).await
 }
 

@@ -2,8 +2,9 @@
 //! definition that the cluster stores.
 
 use super::display::ProgressDisplay;
+use super::image::Containers;
 use super::scripts::Scripts;
-use super::{Config, JobExecutor, JobHandler, StartError, serve};
+use super::{Config, Images, JobExecutor, JobHandler, StartError, serve};
 use crate::machine::{
     Failure, Lease, PipelineSpec, PipelineView, Resources, RunId, Settlement, Stage, limits,
 };
@@ -25,12 +26,31 @@ use tokio_util::sync::CancellationToken;
 /// relative path of a program or a script starts at `dir`.
 pub async fn run_stages(
     queue: &Queue,
+    pipeline: (&Name, &PipelineSpec, &Path),
+    names: &[Name],
+    config: Config,
+    shutdown: CancellationToken,
+) -> Result<WorkerReport, StartError> {
+    run_stages_in(&Images::default(), queue, pipeline, names, config, shutdown).await
+}
+
+/// Like [`run_stages`], with options for the stages that have an image.
+#[doc(hidden)]
+pub async fn run_stages_in(
+    images: &Images,
+    queue: &Queue,
     (pipeline, spec, dir): (&Name, &PipelineSpec, &Path),
     names: &[Name],
     mut config: Config,
     shutdown: CancellationToken,
 ) -> Result<WorkerReport, StartError> {
     let stages = select(spec, names)?;
+    if images.own.is_some() && stages.iter().any(|it| it.image != stages[0].image) {
+        return Err(Error::invalid(
+            "--in-image: the stages have different images; choose those of this image with --stage",
+        )
+        .into());
+    }
     config.provides = provides(spec, &stages, config.provides)?;
     config.provides = with_commands(config.provides, pipeline, &stages);
     let display = Arc::new(ProgressDisplay::new(config.display));
@@ -40,16 +60,33 @@ pub async fn run_stages(
             Some(url) => JobExecutor::Http(url.clone()),
             None => JobExecutor::Command(stage.command.iter().map(OsString::from).collect()),
         };
-        if let Some(problem) = Scripts::new(&stage.command, dir, &config.env).problem() {
+        if stage.image.is_none()
+            && let Some(problem) = Scripts::new(&stage.command, dir, &config.env).problem()
+        {
             if spec.is_edition_2() {
                 return Err(Error::invalid(format!("stage {}: {problem}", stage.name)).into());
             }
             tracing::warn!(stage = %stage.name, "{problem}");
         }
-        let handler = JobHandler::new(queue, &config, dir, Arc::clone(&display), &shutdown).await;
-        let handler =
-            handler.map_err(|error| Error::invalid(format!("stage {}: {error}", stage.name)))?;
-        queues.extend(stage.queue.iter().map(|name| (name, handler.queue.clone())));
+        let within = |error: StartError| Error::invalid(format!("stage {}: {error}", stage.name));
+        let place = Box::pin(images.place(stage.image.as_deref(), stage.resources.as_ref())).await;
+        let place = place.map_err(|error| within(error.into()))?;
+        let containers = place.containers().filter(|_| images.fits_slots);
+        let slots_max = containers.map_or(usize::MAX, Containers::slots_max);
+        let handler = JobHandler::new(
+            queue,
+            &config,
+            (dir, place),
+            Arc::clone(&display),
+            &shutdown,
+        );
+        let handler = handler.await.map_err(within)?;
+        if let Some(name) = &stage.queue {
+            let (_, slots) = queues
+                .entry(name)
+                .or_insert((handler.queue.clone(), config.slots));
+            *slots = slots_max.min(*slots);
+        }
         let handler = VersionCheck {
             handler,
             stage: stage.clone(),
@@ -72,7 +109,8 @@ pub async fn run_stages(
                     compare(pipeline, stage, own, stored.version, remedy)
                 })
             };
-            if let Err(error) = check(&stored) {
+            // The pods of a new file must become ready before a run stores it.
+            if let (Err(error), None) = (check(&stored), &images.own) {
                 // The file may instead match an older version that still has unfinished runs.
                 let in_use = shutdown
                     .run_until_cancelled(versions_in_use(queue, pipeline))
@@ -89,9 +127,10 @@ pub async fn run_stages(
         _ => {}
     }
     let dispatcher = Arc::new(dispatcher);
-    let workers = queues.into_iter().map(|(name, queue)| {
+    let workers = queues.into_iter().map(|(name, (queue, slots))| {
         let config = Config {
             queue: name.to_string(),
+            slots,
             ..config.clone()
         };
         let (dispatcher, shutdown) = (Arc::clone(&dispatcher), shutdown.clone());
@@ -173,10 +212,14 @@ fn compare(
 ) -> Result<(), Error> {
     let label = |stage: &Stage| label_with_line_ends(stage, pipeline, "\n");
     let is_same = own.is_some_and(|own| label(own) == label(stored));
-    let what = stored
+    let mut what = stored
         .http
         .clone()
         .unwrap_or_else(|| format!("{:?}", stored.command));
+    what.extend(stored.image.iter().map(|image| format!(" in {image}")));
+    if own.is_some_and(|own| own.resources != stored.resources) {
+        what += " with other resources";
+    }
     ensure!(
         is_same || !stored.is_runnable(),
         InvalidArgument,
@@ -263,7 +306,14 @@ mod tests {
         let config = Config::new("q", JobExecutor::Http("http://localhost".into()));
         let display = Arc::new(ProgressDisplay::new(crate::agent::DisplayMode::Off));
         let shutdown = CancellationToken::new();
-        let handler = JobHandler::new(&queue, &config, Path::new(""), display, &shutdown).await;
+        let handler = JobHandler::new(
+            &queue,
+            &config,
+            (Path::new(""), crate::agent::image::Place::Host),
+            display,
+            &shutdown,
+        )
+        .await;
         let own = VersionCheck {
             handler: handler.unwrap(),
             stage: stage("old"),

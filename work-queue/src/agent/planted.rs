@@ -33,5 +33,7 @@ quorate_core::planted_bugs! {
         InputContents,
         /// The items of a join or reduce job.
         CombinedItems,
+        /// The content of the image.
+        Image,
     }
 }

@@ -1,13 +1,15 @@
 //! Runs the command of an attempt, and captures the last part of its output.
 
 use super::StdoutUse;
+use super::image::{Containers, Gpus, Image, MemoryWatch, Place};
 use super::output::OutputCopy;
 use super::setup::Setup;
 use super::workdir::AttemptDir;
-use crate::machine::{Lease, limits};
+use crate::machine::{Failure, Lease, limits};
 use futures::FutureExt as _;
 use futures::future::FusedFuture as _;
 use quorate_core::lock;
+use quorate_core::supervisor::container::ContainerEnd;
 use quorate_core::supervisor::{Exit, Isolation, Supervised, script};
 use quorate_core::types::MonoInstant;
 use rustix::process::Uid;
@@ -45,6 +47,9 @@ pub(crate) struct Process {
     result: Option<Log>,
     readers: Vec<AbortOnDropHandle<()>>,
     exited: CancellationToken,
+    place: Arc<Place>,
+    memory: Option<MemoryWatch>,
+    _gpus: Option<Gpus>,
 }
 
 impl Process {
@@ -53,7 +58,7 @@ impl Process {
         setup: &Setup,
         dir: &AttemptDir,
         lease: &Lease,
-        env: Variables,
+        (image, env): (&Image, Variables),
         deadline: MonoInstant,
     ) -> io::Result<Self> {
         let (config, isolation) = (&setup.config, setup.isolation());
@@ -79,16 +84,26 @@ impl Process {
         let result = (stdout == Some(StdoutUse::Result))
             .then(|| Log::new(super::files::CAPTURED_BYTES_MAX + 1));
         let stderr = pipe(&log, copy(stdout.map_or("output", |_| "stderr")))?;
-        let mut command = setup.helper.command(&setup.argv, deadline, isolation);
+        let mut of_job = Vec::from_iter(
+            dir.env(lease)
+                .into_iter()
+                .map(|(name, it)| (name.into(), it)),
+        );
+        of_job.extend(env.into_iter().map(|(name, it)| (name.into(), it)));
+        let (mut command, container, gpus) = if let Some(containers) = setup.place.containers() {
+            let (command, container, gpus) =
+                containers.command(setup, dir.path(), (image, &setup.argv), of_job, deadline);
+            (command, Some(container), Some(gpus))
+        } else {
+            let mut command = setup.helper.command(&setup.argv, deadline, isolation);
+            command.current_dir(dir.path());
+            command.envs(setup.env.iter().cloned()).envs(of_job);
+            (command, None, None)
+        };
         // The standard library needs this function to start a process in another directory without a fork, which copies the page
         // tables of the worker. It refers to the function weakly, so a static program contains it only with this reference.
         #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
         std::hint::black_box(nix::libc::posix_spawn_file_actions_addchdir_np as *const ());
-        command.current_dir(dir.path());
-        command
-            .envs(setup.env.iter().cloned())
-            .envs(dir.env(lease))
-            .envs(env);
         match (stdout, &result) {
             (Some(StdoutUse::Log), _) => match copy("stdout") {
                 None => command.stdout(Stdio::inherit()),
@@ -98,13 +113,23 @@ impl Process {
             (_, None) => command.stdout(stderr.try_clone()?),
         };
         command.stderr(stderr);
-        let started = Supervised::start(command).await;
+        let started = Supervised::start_in(container, command).await;
+        let command = started.map_err(|error| script::explain(&setup.argv[0], error))?;
+        let memory = match &*setup.place {
+            Place::Inside { resources, .. } => {
+                Some(MemoryWatch::new(command.id(), resources.memory_bytes()))
+            }
+            _ => None,
+        };
         Ok(Self {
-            command: started.map_err(|error| script::explain(&setup.argv[0], error))?,
+            command,
             log,
             result,
             readers,
             exited,
+            place: Arc::clone(&setup.place),
+            memory,
+            _gpus: gpus,
         })
     }
 
@@ -120,6 +145,35 @@ impl Process {
             let _ = reader.await;
         }
         Ok(exit)
+    }
+
+    /// Returns the failure of a command that its engine or a lack of memory has ended, whatever its exit code says.
+    pub(super) fn fault(&self, exit: Exit, slots: usize) -> Option<Failure> {
+        let (end, limit) = (self.command.container_end(), self.place.memory());
+        if end == Some(ContainerEnd::EngineFailed) {
+            return Some(Containers::failure(&self.log_tail()));
+        }
+        let may_be_victim = slots == 1 || exit != Exit::Code(0);
+        let is_certain = end == Some(ContainerEnd::OutOfMemory)
+            || self
+                .memory
+                .as_ref()
+                .is_some_and(|it| it.is_exceeded(may_be_victim));
+        Some(Failure::new(match limit {
+            Some(limit) if is_certain => {
+                format!("the command exceeded its memory of {limit}; raise resources.memory")
+            }
+            None if is_certain => {
+                "the command exceeded its memory; give the worker more, or fewer slots".to_owned()
+            }
+            // An engine can miss the kernel's report.
+            Some(limit) if end.is_some() && exit == Exit::Code(137) => {
+                format!(
+                    "the command was killed, probably because it exceeded its memory of {limit}; raise resources.memory"
+                )
+            }
+            _ => return None,
+        }))
     }
 
     /// See [`Supervised::was_signaled`].
@@ -167,6 +221,14 @@ impl Drop for Process {
     /// not wait instead, because the runtime may be ending.
     fn drop(&mut self) {
         self.command.kill_blocking();
+        if let Some(containers) = self.place.containers()
+            && matches!(
+                self.command.container_end(),
+                None | Some(ContainerEnd::EngineFailed)
+            )
+        {
+            containers.note_failure();
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Prepares everything that the attempts of a command share, so that a wrong configuration fails before any job is leased.
 
 use super::declared::DeclaredFiles;
+use super::image::Place;
 use super::workdir::AgentDir;
 use super::{Config, StartError, User};
 use crate::blobs::Blobs;
@@ -10,12 +11,13 @@ use quorate_core::system::Renames;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::{Arc, Once};
 
 /// State that all attempts of a command share.
 #[derive(Debug)]
 pub(super) struct Setup {
     pub(super) config: Config,
+    pub(super) place: Arc<Place>,
     pub(super) argv: Vec<OsString>,
     /// The environment of the command, without the variables of the job.
     pub(super) env: Vec<(OsString, OsString)>,
@@ -30,17 +32,14 @@ pub(super) struct Setup {
 
 impl Setup {
     /// The relative path of the program starts at `dir`.
-    pub(super) fn new(config: &Config, argv: &[OsString], dir: &Path) -> Result<Self, StartError> {
+    pub(super) fn new(
+        config: &Config,
+        argv: &[OsString],
+        dir: &Path,
+        place: Arc<Place>,
+    ) -> Result<Self, StartError> {
         let (command, args) = argv.split_first().ok_or(StartError::EmptyCommand)?;
-        let program = match command.as_encoded_bytes().contains(&b'/') {
-            true => find(dir.join(command).as_os_str())?,
-            false => find(command)?,
-        };
-        script::check(program.as_os_str()).map_err(|error| {
-            let detail = format!("cannot start {}: {error}", program.display());
-            Error::new(Code::InvalidArgument, detail)
-        })?;
-        let mut full = vec![program.into_os_string()];
+        let mut full = vec![program(command, dir, &place)?];
         full.extend_from_slice(args);
         let helper = match &config.helper {
             Some(helper) => helper.clone(),
@@ -51,7 +50,8 @@ impl Setup {
         }
         Ok(Self {
             argv: full,
-            env: environment(config),
+            env: environment(config, &place),
+            place,
             helper,
             dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
             blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
@@ -79,7 +79,12 @@ impl Setup {
 
 /// Returns the environment of the command, without the variables of the job. The command inherits only a few variables, because
 /// the others may reveal the agent's secrets.
-fn environment(config: &Config) -> Vec<(OsString, OsString)> {
+fn environment(config: &Config, place: &Place) -> Vec<(OsString, OsString)> {
+    let of_image = match place {
+        Place::Host => &[][..],
+        Place::Containers(_) => return config.env.clone(),
+        Place::Inside { own, .. } => &own.env,
+    };
     let inherited = |name: &str| Some((name.into(), std::env::var_os(name)?));
     let home = match &config.user {
         Some(user) => user.home.as_ref().map(|home| ("HOME".into(), home.into())),
@@ -89,12 +94,40 @@ fn environment(config: &Config) -> Vec<(OsString, OsString)> {
     // A later value replaces an earlier one.
     inherited
         .chain(home)
+        .chain(of_image.iter().cloned())
         .chain(config.env.iter().cloned())
         .collect()
 }
 
+/// Returns the program with which each attempt starts.
+fn program(command: &OsStr, dir: &Path, place: &Place) -> Result<OsString, StartError> {
+    let is_path = command.as_encoded_bytes().contains(&b'/');
+    let is_copied = place.has_image() && is_path && Path::new(command).is_relative();
+    if place.containers().is_some() && !is_copied {
+        return Ok(command.to_owned());
+    }
+    let path = dir.join(command);
+    if is_copied && !path.exists() {
+        let detail = format!(
+            "{} does not exist; add the script there, or name a program of the image by its absolute path",
+            path.display()
+        );
+        return Err(Error::invalid(detail).into());
+    }
+    let program = find(if is_path { path.as_os_str() } else { command })?;
+    script::check(program.as_os_str()).map_err(|error| {
+        let detail = format!("cannot start {}: {error}", program.display());
+        Error::new(Code::InvalidArgument, detail)
+    })?;
+    Ok(if is_copied {
+        command.to_owned()
+    } else {
+        program.into()
+    })
+}
+
 /// Returns the absolute path of a command, because it runs in another directory than the agent.
-fn find(command: &OsStr) -> Result<PathBuf, StartError> {
+pub(super) fn find(command: &OsStr) -> Result<PathBuf, StartError> {
     let path = Path::new(command);
     let is_path = path.components().count() > 1;
     let candidates: Vec<PathBuf> = if is_path {

@@ -8,6 +8,7 @@
 pub(crate) mod cron;
 mod edition;
 mod field;
+pub(crate) mod image;
 mod job;
 mod level;
 mod pipeline;

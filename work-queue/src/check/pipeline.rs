@@ -217,6 +217,8 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
         ("params", !stage.params.is_empty(), has_jobs && stage.http.is_none(), "a stage that runs a command"),
         ("files", !stage.files.is_empty(), has_jobs && stage.http.is_none(), "a stage that runs a command"),
         ("cache", stage.cache.is_some(), has_jobs, "a stage with jobs"),
+        ("image", stage.image.is_some(), !stage.command.is_empty(), "a stage that runs a command"),
+        ("resources", stage.resources.is_some(), stage.image.is_some(), "a stage with an image"),
         ("job", stage.job != StageJob::default(), has_jobs, "a stage with jobs"),
     ];
     for (field, is_set, fits, stages) in fields {
@@ -257,6 +259,7 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
         };
         stage.queue = Some(queue);
     }
+    super::image::of_stage(stage)?;
     job(&stage.job).map_err(|e| within("job", e))
 }
 

@@ -1,7 +1,9 @@
 //! Reads the definition of a pipeline from TOML or YAML. Users write these by hand, so a single name can replace a list of one.
 
 use super::pipeline::size;
-use crate::machine::{Blob, JoinBy, PipelineSpec, Stage, StageJob, StageKind, limits};
+use crate::machine::{
+    Blob, JoinBy, PipelineSpec, Stage, StageJob, StageKind, StageResources, limits,
+};
 use quorate_core::error::Error;
 use quorate_core::text::with_line_feeds;
 use quorate_core::types::{Name, integer};
@@ -54,10 +56,17 @@ struct File {
     cache_retention_ms: Option<u64>,
     #[serde(default, deserialize_with = "integer")]
     cache_max_bytes: Option<u64>,
+    /// The default for the stages with a command.
+    image: Option<String>,
 }
 
 impl File {
-    fn into_spec(self) -> PipelineSpec {
+    fn into_spec(mut self) -> PipelineSpec {
+        for FileStage(stage) in &mut self.stages {
+            if stage.image.is_none() && (stage.shell.is_some() || !stage.command.is_empty()) {
+                stage.image.clone_from(&self.image);
+            }
+        }
         PipelineSpec {
             name: self.name,
             stages: self.stages.into_iter().map(|stage| stage.0).collect(),
@@ -113,6 +122,28 @@ struct StageFields {
     #[serde(default)]
     stored_files: BTreeMap<String, Blob>,
     cache: Option<bool>,
+    image: Option<String>,
+    #[serde(default, deserialize_with = "resources")]
+    resources: Option<StageResources>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table with cpu, memory or gpu")]
+struct FileResources {
+    cpu: Option<Scalar>,
+    memory: Option<Scalar>,
+    #[serde(default, deserialize_with = "integer")]
+    gpu: Option<u32>,
+}
+
+fn resources<'de, D: Deserializer<'de>>(from: D) -> Result<Option<StageResources>, D::Error> {
+    Ok(
+        Option::<FileResources>::deserialize(from)?.map(|it| StageResources {
+            cpu: it.cpu.map(|it| it.0),
+            memory: it.memory.map(|it| it.0),
+            gpu: it.gpu,
+        }),
+    )
 }
 
 fn params<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
@@ -120,7 +151,7 @@ fn params<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>
     Ok(params.into_iter().map(|(name, it)| (name, it.0)).collect())
 }
 
-/// The value of a parameter as text.
+/// A parameter or an amount as text.
 struct Scalar(String);
 
 impl<'de> Deserialize<'de> for Scalar {

@@ -268,9 +268,10 @@ impl QueueStateMachine {
             hash::fold_bytes(0, note.key.recipe.as_bytes()),
         );
         row.is_mixed |= *row.recipe.get_or_insert(recipe) != recipe;
+        row.is_unpinned |= note.action == CacheAction::Unpinned;
         row.cached += u64::from(is_reused);
         let key = self.entry_key(id, &note.key);
-        let Some(key) = key.filter(|_| note.action != CacheAction::Bypass) else {
+        let Some(key) = key.filter(|_| is_reused || note.action == CacheAction::Store) else {
             return LeaseEnd::Settled(Settlement::Complete(done));
         };
         let entry = match self.remove_entry(&key).filter(|_| is_reused) {

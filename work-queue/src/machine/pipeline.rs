@@ -113,6 +113,8 @@ pub(super) struct StageRow {
     /// A hash of the recipe of its first completed job, and whether another job had another one.
     pub(super) recipe: Option<u64>,
     pub(super) is_mixed: bool,
+    /// Whether a job ran in an image with an unknown digest.
+    pub(super) is_unpinned: bool,
 }
 
 /// The place of a job in its run.

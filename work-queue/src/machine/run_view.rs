@@ -135,6 +135,7 @@ impl QueueStateMachine {
                 eta_ms: has_eta.then(|| round_up(elapsed_ms * (1.0 - share) / share)),
                 cached: row.cached,
                 mixed: row.is_mixed,
+                unpinned: row.is_unpinned,
             });
         }
         let state = match run.finished {

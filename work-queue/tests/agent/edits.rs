@@ -2,8 +2,8 @@
 
 use super::project::{Project, Ran};
 use quorate_core::{hash, planted};
-use quorate_work_queue::agent::StdoutUse;
 use quorate_work_queue::agent::planted::Bug;
+use quorate_work_queue::agent::{OwnImage, StdoutUse};
 use quorate_work_queue::{Item, NewRun};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -34,17 +34,22 @@ async fn run(project: &mut Project, pipeline: &str, state: u32) -> Ran {
         ("V".into(), value(Bug::Variables).into()),
     ];
     project.bench.config.stdout = is_set(Bug::Options).then_some(StdoutUse::Result);
+    project.images.own = Some(OwnImage {
+        reference: format!("tool@sha256:{}", value(Bug::Image)),
+        env: vec![("I".into(), value(Bug::Image).into())],
+    });
     let (stage, command) = (value(Bug::StageName), value(Bug::Command));
     let kind = if is_set(Bug::Kind) { "join" } else { "reduce" };
     let file = format!(
         r#"edition = 2
+        image = "tool"
         [[stages]]
         name = "s{stage}"
         queue = "{pipeline}"
         params = {{ p = "default" }}
         files = ["logo"]
         shell = '''exec >output/o; . ./step.sh; tool; cat "$WORK_FILES_DIR/logo" "$WORK_INPUT" "$WORK_ITEM_FILE"
-            echo {command} item* $V $WORK_PARAM_P $WORK_STAGE $WORK_INPUT_STEM $WORK_ORIGIN_STEM'''
+            echo {command} item* $I $V $WORK_PARAM_P $WORK_STAGE $WORK_INPUT_STEM $WORK_ORIGIN_STEM'''
         [[stages]]
         name = "all"
         kind = "{kind}"

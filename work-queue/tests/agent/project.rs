@@ -2,7 +2,7 @@
 
 use super::Bench;
 use futures::TryStreamExt as _;
-use quorate_work_queue::agent::{self, Forecast, StageForecast};
+use quorate_work_queue::agent::{self, Forecast, Images, StageForecast};
 use quorate_work_queue::{
     Blob, Blobs, Item, ItemView, Name, NewRun, PipelineSpec, Queue, RunState,
 };
@@ -14,6 +14,7 @@ pub(super) struct Project {
     pub(super) bench: Bench,
     pub(super) queue: Queue,
     pub(super) blobs: Blobs,
+    pub(super) images: Images,
 }
 
 /// A completed run.
@@ -36,6 +37,7 @@ impl Project {
             bench,
             queue,
             blobs,
+            images: Images::default(),
         }
     }
 
@@ -81,13 +83,15 @@ impl Project {
             dir,
             // With variables, this is a forecast for workers on other hosts.
             env: config.env.is_empty().then_some(&config.env[..]),
+            images: None,
             params: &new.params,
             from: new.from.as_ref(),
         };
         let forecast = forecast.run(new.items.clone()).await.unwrap();
         self.queue.put_pipeline(name, spec.clone()).await.unwrap();
         let run = self.queue.start_run(name, new).await.unwrap();
-        let working = Box::pin(agent::run_stages(
+        let working = Box::pin(agent::run_stages_in(
+            &self.images,
             &self.queue,
             (&pipeline, &spec, dir),
             &[],

@@ -32,6 +32,13 @@ enum Command {
         /// Directory that receives the file quorate
         dir: PathBuf,
     },
+    /// Write the variables of this container to a file, for `quorate pipeline work --image-env`
+    #[command(after_help = "Example:
+  quorate kubernetes environment /opt/quorate/env")]
+    Environment {
+        /// The file
+        file: PathBuf,
+    },
 }
 
 impl Kubernetes {
@@ -40,6 +47,7 @@ impl Kubernetes {
             Command::Secrets(secrets) => block_on(secrets.run()),
             Command::Check(check) => block_on(check.run()),
             Command::Restore(restore) => restore.run(output),
+            Command::Environment { file } => crate::pipeline::image_env::write(&file),
             Command::Install { dir } => {
                 let target = dir.join("quorate");
                 let copied = std::env::current_exe().and_then(|own| std::fs::copy(own, &target));

@@ -231,7 +231,7 @@ impl Session {
 }
 
 /// The commands that the Helm chart runs. They report in the log of their container.
-const HOOKS: &str = "kubernetes check,kubernetes install,kubernetes restore,kubernetes secrets";
+const HOOKS: &str = "kubernetes check,kubernetes environment,kubernetes install,kubernetes restore,kubernetes secrets";
 
 /// These need PostgreSQL, so the tests of the stores check their documents.
 const IN_STORE: &str = "store declare";

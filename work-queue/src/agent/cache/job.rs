@@ -3,6 +3,7 @@
 use super::StoredStage;
 use super::entry::Recorder;
 use crate::agent::declared::{self, FileSet};
+use crate::agent::image::Image;
 use crate::agent::process::Variables;
 use crate::agent::scripts::{Script, Snapshot};
 use crate::agent::setup::Setup;
@@ -16,6 +17,7 @@ pub(in crate::agent) struct KeyedJob {
     pub(super) stage: Arc<StoredStage>,
     pub(super) key: CacheKey,
     pub(super) scripts: Snapshot,
+    pub(in crate::agent) image: Image,
     pub(super) files: OnceLock<Arc<FileSet>>,
     /// `None` if the job bypasses the cache.
     pub(in crate::agent) recorder: Option<Recorder>,
@@ -90,7 +92,7 @@ impl KeyedJob {
         let unchanged = self.check_unchanged().await;
         if unchanged.is_err() {
             let scripts = self.stage.hashes.snapshot(None).await.unwrap_or_default();
-            if self.stage.recipe.with_scripts(&scripts).text() != key.recipe {
+            if self.stage.recipe.with(&scripts, &self.image.content).text() != key.recipe {
                 // The job may have run either script, so it shares its recipe with no other job.
                 key.recipe = format!("changed-during-{}", lease.job).into();
             }
@@ -113,8 +115,13 @@ impl KeyedJob {
                 }
             }
         }
+        let action = match self.stage.is_cached && self.image.is_unpinned {
+            true => CacheAction::Unpinned,
+            false => CacheAction::Bypass,
+        };
         CacheNote {
             key,
+            action,
             ..CacheNote::default()
         }
     }

@@ -49,10 +49,11 @@ pub(in crate::agent) enum Part {
     Params,
     Variables,
     Options,
+    Image,
 }
 
 /// The reason for a miss if a [`Part`] differs.
-const CHANGES: [&str; 8] = [
+const CHANGES: [&str; 9] = [
     "the command has changed",
     "the kind or a rule of the stage has changed",
     "a script has changed",
@@ -61,6 +62,7 @@ const CHANGES: [&str; 8] = [
     "a parameter has changed",
     "a variable has changed",
     "an option of the worker has changed",
+    "the image has changed",
 ];
 
 /// What all jobs of a stage have in common. Each part has its own hash, so that a miss can be explained.
@@ -79,7 +81,7 @@ pub(in crate::agent) fn params(
 }
 
 impl Recipe {
-    /// Returns a recipe that still lacks its scripts. The command is the one in `config`, and never that of the stored `stage`.
+    /// Returns a recipe that still lacks its scripts and its image. The command is the one in `config`, and never that of the stored `stage`.
     pub(in crate::agent) fn new(
         pipeline: &Name,
         stage: &Stage,
@@ -106,13 +108,13 @@ impl Recipe {
                     config.fetch_children && stage.kind.combines(),
                 ];
                 parts[Part::Options as usize].push(Bug::Options, options.map(u8::from));
-                parts[Part::Variables as usize] = variables(pipeline, config);
+                parts[Part::Variables as usize] = variables(pipeline, stage, config);
             }
         }
         Self(parts.map(Fields::finish))
     }
 
-    pub(in crate::agent) fn with_scripts(&self, snapshot: &Snapshot) -> Self {
+    pub(in crate::agent) fn with(&self, snapshot: &Snapshot, digest: &str) -> Self {
         let (mut scripts, mut programs) = (Fields::default(), Fields::default());
         for (script, _, content) in snapshot {
             let (word, content) = (script.word.as_bytes(), content.as_bytes());
@@ -124,6 +126,9 @@ impl Recipe {
         let mut recipe = self.clone();
         recipe.0[Part::Scripts as usize] = scripts.finish();
         recipe.0[Part::Programs as usize] = programs.finish();
+        let mut image = Fields::default();
+        image.push(Bug::Image, digest);
+        recipe.0[Part::Image as usize] = image.finish();
         recipe
     }
 
@@ -153,9 +158,10 @@ impl Recipe {
 }
 
 /// Hashes the variables of a command. The inherited `PATH`, `HOME` and `TMPDIR` only describe the host.
-fn variables(pipeline: &Name, config: &Config) -> Fields {
+fn variables(pipeline: &Name, stage: &Stage, config: &Config) -> Fields {
     let mut all = BTreeMap::<OsString, OsString>::new();
-    all.extend(std::env::var_os("LANG").map(|value| (OsString::from("LANG"), value)));
+    let lang = std::env::var_os("LANG").filter(|_| stage.image.is_none());
+    all.extend(lang.map(|value| (OsString::from("LANG"), value)));
     all.extend(config.env.iter().cloned());
     let mut fields = Fields::default();
     // A value can be a secret. With this salt, the hashes do not reveal that two pipelines share it.

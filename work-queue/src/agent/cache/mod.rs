@@ -12,6 +12,7 @@ pub(super) use job::KeyedJob;
 
 use super::Config;
 use super::files::io_failure;
+use super::image::{Place, engine_failure};
 use super::manifest::read_failure;
 use super::scripts::ScriptHashes;
 use crate::machine::{
@@ -55,15 +56,22 @@ pub(super) struct Cache {
     queue: Queue,
     config: Config,
     pub(super) hashes: Arc<ScriptHashes>,
+    place: Arc<Place>,
     stages: tokio::sync::Mutex<VecDeque<Arc<StoredStage>>>,
 }
 
 impl Cache {
-    pub(super) fn new(queue: Queue, config: Config, hashes: Arc<ScriptHashes>) -> Self {
+    pub(super) fn new(
+        queue: Queue,
+        config: Config,
+        hashes: Arc<ScriptHashes>,
+        place: Arc<Place>,
+    ) -> Self {
         Self {
             queue,
             config,
             hashes,
+            place,
             stages: tokio::sync::Mutex::default(),
         }
     }
@@ -79,7 +87,10 @@ impl Cache {
         let stage = self.stage(info).await.map_err(|error| {
             read_failure("cannot read the pipeline of the job", &error).uncounted()
         })?;
-        let item = match stage.is_cached {
+        let image = Box::pin(self.place.image(info.run))
+            .await
+            .map_err(engine_failure)?;
+        let item = match stage.is_cached && !image.is_unpinned {
             true => self.item_hash(lease, info).await,
             false => Ok(None),
         };
@@ -95,7 +106,7 @@ impl Cache {
         let has_key = item.is_some();
         let key = CacheKey {
             item: item.unwrap_or_else(|| NO_ITEM.into()),
-            recipe: stage.recipe.with_scripts(&scripts).text(),
+            recipe: stage.recipe.with(&scripts, &image.content).text(),
         };
         if has_key && !info.forced && self.replay(&key, &lease.queue, info, context).await? {
             let note = CacheNote {
@@ -112,6 +123,7 @@ impl Cache {
             stage,
             key,
             scripts,
+            image,
             files: OnceLock::new(),
             recorder: has_key.then(Recorder::default),
         })))

@@ -4,7 +4,7 @@ use super::{Forecast, Job};
 use crate::agent::cache::entry;
 use crate::agent::cache::key::{self, ItemHash, Part, Recipe};
 use crate::agent::scripts::{ScriptHashes, Scripts};
-use crate::agent::{Config, JobExecutor};
+use crate::agent::{Config, JobExecutor, pinned_digest};
 use crate::blobs::{BlobError, is_value, is_value_or_command_result};
 use crate::machine::{CacheKey, Completion, Item, Stage};
 use crate::queue::Queue;
@@ -29,8 +29,33 @@ pub(super) struct StageLookup<'a> {
     stage: &'a Stage,
     is_forced: bool,
     recipe: Recipe,
+    /// Why the image makes all jobs run.
+    image_reason: Option<&'static str>,
     /// The parts that only the workers know. They are assumed to be as at the last use of each item.
     unknown: Vec<Part>,
+}
+
+/// Only the workers know the digest of their image, so this compares the stage with the last run that has reached it.
+async fn reason_in_cluster(forecast: &Forecast<'_>, stage: &Stage) -> Option<&'static str> {
+    let (queue, pipeline) = (forecast.queue?, forecast.pipeline.as_str());
+    let runs = queue.runs(pipeline, usize::MAX).await.ok()?;
+    let (version, last) = runs.iter().rev().find_map(|run| {
+        let last = run
+            .stages
+            .iter()
+            .find(|it| it.name == stage.name && it.counts.completed > 0)?;
+        Some((run.version, last))
+    })?;
+    let old = queue.pipeline(pipeline, Some(version)).await.ok()?.spec;
+    if old
+        .stages
+        .iter()
+        .any(|it| it.name == stage.name && it.image != stage.image)
+    {
+        return Some("the image has changed");
+    }
+    last.unpinned
+        .then_some("the digest of its image was unknown in the last run")
 }
 
 impl<'a> StageLookup<'a> {
@@ -48,6 +73,22 @@ impl<'a> StageLookup<'a> {
             unknown.extend(hashes.scripts.may_be_elsewhere().then_some(Part::Scripts));
             unknown.extend((!stage.is_runnable()).then_some(Part::Command));
         }
+        let (mut digest, mut image_reason) = ("", None);
+        match (forecast.images, &stage.image) {
+            (Some(_), None) => {}
+            (Some(digests), Some(name)) => match digests
+                .get(name)
+                .map(String::as_str)
+                .or(pinned_digest(name))
+            {
+                Some(found) => digest = found,
+                None => image_reason = Some("the image must be pulled"),
+            },
+            (None, _) => {
+                unknown.push(Part::Image);
+                image_reason = Box::pin(reason_in_cluster(forecast, stage)).await;
+            }
+        }
         let scripts = hashes.snapshot(None).await.unwrap_or_default();
         let recipe = Recipe::new(
             forecast.pipeline,
@@ -61,17 +102,19 @@ impl<'a> StageLookup<'a> {
             stage,
             is_forced,
             // No entry has empty parts, so the first query returns the last recipe.
-            recipe: recipe.with_scripts(&scripts).adopt(&unknown, ""),
+            recipe: recipe.with(&scripts, digest).adopt(&unknown, ""),
+            image_reason,
             unknown,
         }
     }
 
     pub(super) async fn predict(&self, job: &Job) -> Result<Prediction, Error> {
-        let reason = match (self.queue, &self.stage.queue) {
+        let reason = match (self.image_reason, self.queue, &self.stage.queue) {
             _ if self.stage.cache != Some(true) => "the stage has no cache",
             _ if self.is_forced => "forced by --from",
+            (Some(reason), ..) => reason,
             _ if !job.own.is_known => "follows a job that runs",
-            (Some(queue), Some(name)) => return Box::pin(self.look_up(queue, name, job)).await,
+            (_, Some(queue), Some(name)) => return Box::pin(self.look_up(queue, name, job)).await,
             _ => NEW_INPUT,
         };
         Ok(Prediction::Runs(reason))

@@ -37,6 +37,8 @@ pub struct Forecast<'a> {
     /// The [variables](super::Config::env) of the workers, if they run on this host. Otherwise, their variables, options and
     /// programs count as unchanged, and so do the scripts of a stage if this host has none of them.
     pub env: Option<&'a [(OsString, OsString)]>,
+    /// The digests of the images, if the workers run on this host.
+    pub images: Option<&'a BTreeMap<String, String>>,
     /// The parameters that the run overrides.
     pub params: &'a BTreeMap<String, String>,
     /// The first stage that takes nothing from the cache.

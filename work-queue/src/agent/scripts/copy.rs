@@ -1,6 +1,6 @@
 //! Copies a script into the directory of an attempt. A link would let a job that writes to the same path destroy the user's file.
 
-use super::Script;
+use super::{Lookup, Script};
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,8 +10,13 @@ use std::path::Path;
 const NATIVE: [&[u8]; 3] = [b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe"];
 
 impl Script {
-    /// A native program is replaced by a script that starts it, because it can be large, and may look for files next to itself.
+    /// On the host, a native program is replaced by a script that starts it, because it can be large, and may look for files next to
+    /// itself.
     pub(in crate::agent) fn copy_to(&self, to: &Path) -> io::Result<()> {
+        if self.lookup == Lookup::Copied {
+            std::fs::copy(&self.path, to)?;
+            return std::fs::set_permissions(to, Permissions::from_mode(0o755));
+        }
         let mut start = Vec::new();
         File::open(&self.path)?.take(4).read_to_end(&mut start)?;
         let is_library = self.word.split('.').any(|it| matches!(it, "so" | "dylib"));

@@ -1,6 +1,6 @@
 //! Hashes the scripts of a command, and reads only those that may have changed.
 
-use super::{Script, Scripts};
+use super::{Lookup, Script, Scripts};
 use crate::agent::stamp::{Stamp, sha256};
 use crate::file_io::blocking;
 use crate::machine::RunId;
@@ -87,6 +87,7 @@ impl ScriptHashes {
         let is_settled = stamp.age().max(seen.elapsed()) > TICK_MAX;
         let hash = hash.or_else(|| sha256(&script.path).ok());
         let content = match &hash {
+            Some(hash) if script.lookup == Lookup::Copied => hash.clone(),
             Some(hash) => format!("{hash} {}", metadata.mode() & 0o111 != 0),
             // A program can be executable without being readable.
             None => format!("{stamp:?}"),

@@ -33,6 +33,8 @@ pub(super) enum Lookup {
     Direct,
     /// By a path that starts at its working directory.
     Relative,
+    /// Like `Relative`, but in an image. The command has only a copy, which is executable, like a script in a value of the chart.
+    Copied,
     /// Through `PATH` or another variable, so that each host can find another file.
     Environment,
 }
@@ -58,8 +60,12 @@ impl Script {
         }
     }
 
+    fn is_relative(&self) -> bool {
+        matches!(self.lookup, Lookup::Relative | Lookup::Copied)
+    }
+
     fn leaves_directory(&self) -> bool {
-        self.lookup == Lookup::Relative && self.word.split('/').any(|part| part == "..")
+        self.is_relative() && self.word.split('/').any(|part| part == "..")
     }
 }
 
@@ -72,6 +78,7 @@ pub(super) struct Scripts {
     search_path: OsString,
     arguments: Vec<String>,
     dir: PathBuf,
+    has_image: bool,
 }
 
 impl Scripts {
@@ -107,7 +114,25 @@ impl Scripts {
             search_path,
             arguments: arguments.to_vec(),
             dir: dir.to_owned(),
+            has_image: false,
         }
+    }
+
+    /// Returns the scripts of the same command in an image. Only a worker inside it sees the files with absolute paths, which may be
+    /// on a volume.
+    pub(super) fn in_image(mut self, is_inside: bool) -> Self {
+        self.candidates.retain_mut(|it| {
+            let is_relative = it.lookup != Lookup::Environment && !it.word.starts_with('/');
+            it.lookup = if is_relative {
+                Lookup::Copied
+            } else {
+                Lookup::Environment
+            };
+            is_relative || is_inside
+        });
+        self.names.retain(|_| is_inside);
+        self.has_image = true;
+        self
     }
 
     /// Adds the declared files that look like scripts, if there are any. A script imports the worker's own copy of such a module, which
@@ -117,7 +142,12 @@ impl Scripts {
             .stored_files
             .keys()
             .filter(|it| has_extension(it) && !is_reserved(it));
-        let modules = paths.map(|it| Script::new(it, self.dir.join(it), Lookup::Relative));
+        let lookup = if self.has_image {
+            Lookup::Copied
+        } else {
+            Lookup::Relative
+        };
+        let modules = paths.map(|it| Script::new(it, self.dir.join(it), lookup));
         let mut all = self.clone();
         all.candidates
             .extend(modules.filter(|it| !it.word.starts_with('/') && !it.leaves_directory()));
@@ -126,7 +156,10 @@ impl Scripts {
 
     /// Returns the scripts of a stage whose declared files are known.
     pub(super) fn of_stage(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> Self {
-        let named = Self::new(&stage.command, dir, env);
+        let mut named = Self::new(&stage.command, dir, env);
+        if stage.image.is_some() {
+            named = named.in_image(false);
+        }
         named.with_modules(stage).unwrap_or(named)
     }
 
@@ -154,8 +187,13 @@ impl Scripts {
             .candidates
             .iter()
             .find(|it| it.leaves_directory() && it.exists())?;
+        let other = if self.has_image {
+            "put it into the image"
+        } else {
+            "use an absolute path"
+        };
         Some(format!(
-            "the command cannot find {}, because each job runs in its own directory; use an absolute path, or make a link to \
+            "the command cannot find {}, because each job runs in its own directory; {other}, or make a link to \
              the script next to the pipeline file",
             script.word
         ))
@@ -167,7 +205,7 @@ impl Scripts {
         let relative = self.candidates.iter().filter(|it| {
             let is_plain =
                 self.arguments.contains(&it.word) || normalized(&it.word).iter().count() == 1;
-            it.lookup == Lookup::Relative
+            it.is_relative()
                 && !it.leaves_directory()
                 && (is_edition_2 || (is_plain && it.word.contains('/')))
         });
@@ -263,7 +301,9 @@ pub fn undeclared_files(stage: &Stage, dir: &Path, env: &[(OsString, OsString)])
         let is_kernel = ["/dev", "/proc", "/sys"]
             .iter()
             .any(|it| Path::new(&word).starts_with(it));
+        let is_in_image = stage.image.is_some() && word.starts_with(['/', '~', '$']);
         if !is_kernel
+            && !is_in_image
             && !is_reserved(&word)
             && (path.is_file() || parent.is_some())
             && let Ok(real) = parent.unwrap_or(&path).canonicalize()

@@ -562,6 +562,7 @@ fn the_additions_of_level_3_keep_their_encoding() {
     let (mut out, mut rig) = (String::new(), Rig::new());
     let mut spec = edition::spec(serde_json::json!([
         {"name": "a", "queue": "q", "shell": "s", "publish": true, "cache": true, "params": {"n": "1"},
+            "image": "i", "resources": {"cpu": "2", "memory": "4Gi", "gpu": 0},
             "files": ["f"], "stored_files": {"f": cache::file(1)}},
         {"name": "b", "kind": "join", "by": "input", "from": ["a"]},
     ]));

@@ -25,6 +25,8 @@ pub enum CacheAction {
     Store,
     /// The entry of the key replaces the completion. If there is none, the job is released.
     Reuse,
+    /// Nothing, because the worker does not know the digest of its image.
+    Unpinned,
 }
 
 /// The part of a completion that concerns the cache.

@@ -15,6 +15,9 @@ impl Command {
         match self {
             Self::CleanPipeline { .. } | Self::EvictCache { .. } => Some("cleaning a pipeline"),
             Self::PutPipeline { spec, .. } if spec.edition.is_some() => Some("edition 2"),
+            Self::PutPipeline { spec, .. } if spec.stages.iter().any(|it| it.image.is_some()) => {
+                Some("image")
+            }
             // The other new fields of a checked definition need that edition.
             Self::PutPipeline { spec, .. } => {
                 let mut stages = spec.stages.iter();

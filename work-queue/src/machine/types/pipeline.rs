@@ -1,5 +1,6 @@
 //! The definition of a pipeline. The same types are read from files, sent in requests and stored in the log.
 
+use super::image::StageResources;
 use super::job::Blob;
 use super::resources::{self, Resources};
 use quorate_core::types::{LogTime, Name, integer};
@@ -114,6 +115,9 @@ pub struct Stage {
     pub stored_files: BTreeMap<String, Blob>,
     /// In edition 2: whether an unchanged job takes its stored result. By default, a stage with a command does.
     pub cache: Option<bool>,
+    /// The container image in which workers run the command. The cluster only stores it. Needs machine level 3.
+    pub image: Option<String>,
+    pub resources: Option<StageResources>,
 }
 
 /// The groups of a join.
@@ -214,6 +218,8 @@ impl PipelineSpec {
             files: Vec::new(),
             stored_files: BTreeMap::new(),
             cache: None,
+            image: None,
+            resources: None,
             ..stage.clone()
         };
         self.edition == other.edition
@@ -311,6 +317,8 @@ impl Stage {
             files: Vec::new(),
             stored_files: BTreeMap::new(),
             cache: None,
+            image: None,
+            resources: None,
         }
     }
 
@@ -325,7 +333,7 @@ impl Stage {
         }
     }
 
-    /// Whether two stages have the same command, URL, parameters and declared files.
+    /// Whether two stages have the same command, image, URL, parameters and declared files.
     pub fn has_work_of(&self, other: &Self) -> bool {
         let [own, others] = [self, other].map(|it| {
             it.stored_files
@@ -333,6 +341,7 @@ impl Stage {
                 .map(|(path, file)| (path, &file.sha256))
         });
         (&self.command, &self.http, &self.params) == (&other.command, &other.http, &other.params)
+            && self.image == other.image
             && own.eq(others)
     }
 
@@ -348,12 +357,15 @@ impl Stage {
     }
 
     /// Returns the label of the stage in [`Stage::COMMANDS`], `QUEUE:WORK`. `QUEUE` is a hash of its queue. `WORK` is a hash of
-    /// the pipeline's name, and of the stage's name, kind, command and URL.
+    /// the pipeline's name, and of the stage's name, kind, command, URL, image and resources.
     pub(crate) fn command_label(&self, pipeline: &Name) -> String {
         let queue = codec::encode(&self.queue);
         let mut work = codec::encode(&(pipeline, &self.name, self.kind, &self.command, &self.http));
         // Only edition 2 sets this field, and a worker of version 0.1.1 does not know that edition.
         work.extend(self.cache.map(|_| 2));
+        if self.image.is_some() {
+            work.extend(codec::encode(&(&self.image, &self.resources)));
+        }
         let [queue, work] = [queue, work].map(|bytes| hash::fold_bytes(0, &bytes));
         format!("{queue:016x}:{work:016x}")
     }

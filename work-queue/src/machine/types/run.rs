@@ -249,9 +249,12 @@ pub struct StageView {
     /// The number of its completed jobs that took their result from the cache.
     #[serde(default)]
     pub cached: u64,
-    /// In edition 2: whether its completed jobs differ in their command, scripts, declared files, parameters or variables.
+    /// In edition 2: whether its completed jobs differ in their command, image, scripts, declared files, parameters or variables.
     #[serde(default)]
     pub mixed: bool,
+    /// Whether a result was not cached because its worker did not know the digest of its image.
+    #[serde(default)]
+    pub unpinned: bool,
 }
 
 /// An item that a run stores: a result, or the input of a join or reduce job.

@@ -15,7 +15,7 @@ prop_compose! {
 prop_compose! {
     pub(super) fn cache_note()(
         (item, recipe, items, files, file_bytes) in (text(), text(), data(), blobs(), any::<u64>()),
-        action in select(vec![CacheAction::Bypass, CacheAction::Store, CacheAction::Reuse]),
+        action in select(vec![CacheAction::Bypass, CacheAction::Store, CacheAction::Reuse, CacheAction::Unpinned]),
     ) -> Box<CacheNote> {
         Box::new(CacheNote { key: CacheKey { item, recipe }, action, items, files, file_bytes })
     }
@@ -62,7 +62,8 @@ proptest! {
             from: vec![name()], queue: Some(name()), command: vec![word.to_string()], http: Some("h".into()),
             label: Some("l".into()), values: vec!["v".into()], drop_exit_code: Some(1), shards: Some(2), group: Some(3),
             routes: [(word.to_string(), name())].into(), job: options, emits: flag, publish: !flag, by: flag.then_some(JoinBy::Input),
-            shell: Some("s".into()), params: params.clone(), files: vec!["f".into()], cache,
+            shell: Some("s".into()), params: params.clone(), files: vec!["f".into()], cache, image: Some("i".into()),
+            resources: flag.then(|| StageResources { cpu: Some("1".into()), memory: Some("2".into()), gpu: Some(3) }),
             stored_files: inputs.iter().map(|file| (file.uri.to_string(), file.clone())).collect(), ..Stage::new(other.clone(), kind)
         };
         let spec = PipelineSpec {
@@ -91,7 +92,7 @@ proptest! {
         check_method::<_, pb::ListItemsResponse>(Answer::Items(vec![view], from));
         let stages = vec![StageView {
             name: other, kind, queue: Some(name()), state: StageState::Held, items_in: a, items_out: b, dropped: c, counts,
-            skipped: d, dead_jobs: vec![job], per_second: 0.5, eta_ms: Some(a), cached: b, mixed: flag,
+            skipped: d, dead_jobs: vec![job], per_second: 0.5, eta_ms: Some(a), cached: b, mixed: flag, unpinned: !flag,
         }];
         let view = RunView {
             id: run, pipeline: name(), version: a, key, state: RunState::Held, items: first, open: flag, stages, created,

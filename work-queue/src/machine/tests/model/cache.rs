@@ -32,7 +32,7 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
     let action = prop_oneof![
         4 => Just(CacheAction::Store),
         4 => Just(CacheAction::Reuse),
-        1 => Just(CacheAction::Bypass),
+        1 => proptest::sample::select(vec![CacheAction::Bypass, CacheAction::Unpinned]),
     ];
     let step = prop_oneof![
         20 => (1..=INPUTS, action, 0..KEYS).prop_map(|(input, action, key)| Step::Run(input, action, key)),
@@ -129,7 +129,7 @@ impl World {
         assert_eq!((result.payload, result.inputs), (done.result, done.outputs));
         assert_eq!(self.rig.run_view(run).stages[0].cached, u64::from(is_reuse));
         self.retained.extend([input, first, first + 1]);
-        if action != CacheAction::Bypass {
+        if matches!(action, CacheAction::Store | CacheAction::Reuse) {
             self.put(Some(key), Vec::from_iter(first..first + 3));
         }
         while self.entries.iter().map(|it| it.files.len()).sum::<usize>() > FILES_MAX {
