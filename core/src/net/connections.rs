@@ -18,7 +18,7 @@ use crate::types::Principal;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -60,12 +60,36 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// queue, and the next client waits a second before it tries again.
 pub(crate) const BACKLOG: u16 = 4096;
 
-/// Binds a listener whose queue has the length [`BACKLOG`].
+/// Binds a listener whose queue has the length [`BACKLOG`]. `[::]` accepts both families, or only IPv4 on a host without IPv6.
 pub(crate) fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = match address {
-        SocketAddr::V4(_) => TcpSocket::new_v4()?,
-        SocketAddr::V6(_) => TcpSocket::new_v6()?,
-    };
+    match address {
+        SocketAddr::V4(_) => bind(TcpSocket::new_v4()?, address),
+        SocketAddr::V6(_) if address.ip().is_unspecified() => {
+            bind_all(TcpSocket::new_v6(), address.port())
+        }
+        SocketAddr::V6(_) => bind(TcpSocket::new_v6()?, address),
+    }
+}
+
+/// Listens on all addresses of this host. `ipv6` is the result of creating a socket for IPv6.
+fn bind_all(ipv6: std::io::Result<TcpSocket>, port: u16) -> std::io::Result<TcpListener> {
+    let both = ipv6.and_then(|socket| {
+        // The default depends on the system, and in Linux on `net.ipv6.bindv6only`.
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+        bind(socket, (Ipv6Addr::UNSPECIFIED, port).into())
+    });
+    match both {
+        // Kernels and sandboxes refuse IPv6 with various errors. If the port is in use, some clients would reach another process.
+        Err(error) if error.kind() != std::io::ErrorKind::AddrInUse => {
+            let listener = bind(TcpSocket::new_v4()?, (Ipv4Addr::UNSPECIFIED, port).into())?;
+            tracing::info!(target: LOG_TARGET, port, %error, "IPv6 is not available; listening only on IPv4");
+            Ok(listener)
+        }
+        both => both,
+    }
+}
+
+fn bind(socket: TcpSocket, address: SocketAddr) -> std::io::Result<TcpListener> {
     // A restart can reuse a port in the state TIME_WAIT, but not a port of another listener.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
@@ -593,5 +617,31 @@ mod tests {
         }
         assert_eq!(others.len(), 10);
         assert!(is_open(&client) && !client.0.exceeds(0, 3));
+    }
+
+    /// Limits and the audit log see the address of a client in IPv4, and not its mapped form.
+    #[tokio::test]
+    async fn all_addresses_include_ipv4_whatever_the_host_does_with_ipv6() {
+        let only_ipv6 = TcpSocket::new_v6().inspect(|socket| {
+            socket2::SockRef::from(socket).set_only_v6(true).unwrap();
+        });
+        for ipv6 in [only_ipv6, Err(std::io::ErrorKind::Unsupported.into())] {
+            let socket = bind_all(ipv6, 0).unwrap();
+            let port = socket.local_addr().unwrap().port();
+            let _client = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            let listener = Connections::new("test", 16, u64::MAX);
+            let (_stream, slot) = listener.accept(&socket).await;
+            assert_eq!(slot.0.source, from("127.0.0.1"));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_port_that_is_in_use_for_ipv6_causes_no_fallback() {
+        // The host may have no IPv6.
+        if let Ok(other) = TcpListener::bind("[::1]:0").await {
+            let port = other.local_addr().unwrap().port();
+            let error = listen((Ipv6Addr::UNSPECIFIED, port).into()).unwrap_err();
+            assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
+        }
     }
 }

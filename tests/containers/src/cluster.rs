@@ -133,11 +133,11 @@ impl Cluster {
             ("QUORATE_PEERS".to_owned(), peers.join(",")),
             (
                 "QUORATE_LISTEN".to_owned(),
-                format!("0.0.0.0:{}", self.pattern.api_port()),
+                format!("[::]:{}", self.pattern.api_port()),
             ),
             (
                 "QUORATE_PEER_LISTEN".to_owned(),
-                format!("0.0.0.0:{}", self.peer_port()),
+                format!("[::]:{}", self.peer_port()),
             ),
             ("QUORATE_TOKEN_FILE".to_owned(), file("token")),
             ("QUORATE_TLS_CERT".to_owned(), file("api.crt")),

@@ -140,12 +140,22 @@ fn address_of(listener: SocketAddr) -> Result<String, StartError> {
         .to_socket_addrs()
         .into_iter()
         .flatten();
-    let found = found.find(|it| !it.ip().is_loopback() && (it.is_ipv4() || listener.is_ipv6()));
+    let found = found.find(|it| is_reachable(listener, *it));
     found.map(|it| it.to_string()).ok_or_else(|| {
         StartError::Config(format!(
             "the name of this host, {name:?}, has no address for other hosts; set {PEER_LISTEN} to the IP address at which they reach it"
         ))
     })
+}
+
+/// Whether other hosts can reach a listener on all interfaces at this address of its host.
+fn is_reachable(listener: SocketAddr, address: SocketAddr) -> bool {
+    match address {
+        _ if address.ip().is_loopback() => false,
+        SocketAddr::V4(_) => true,
+        // A link-local address needs the name of an interface, which differs between hosts.
+        SocketAddr::V6(it) => listener.is_ipv6() && !it.ip().is_unicast_link_local(),
+    }
 }
 
 #[cfg(test)]
@@ -161,6 +171,20 @@ mod tests {
                 ..Config::in_memory()
             };
             assert_eq!(check(&config).is_ok(), is_valid, "{ms}");
+        }
+    }
+
+    #[test]
+    fn only_an_address_that_other_hosts_can_reach_is_advertised() {
+        for (listener, address, expected) in [
+            ("[::]:1", "10.0.0.1:1", true),
+            ("[::]:1", "[fd00::1]:1", true),
+            ("[::]:1", "[fe80::1]:1", false),
+            ("[::]:1", "[::1]:1", false),
+            ("0.0.0.0:1", "[fd00::1]:1", false),
+        ] {
+            let found = is_reachable(listener.parse().unwrap(), address.parse().unwrap());
+            assert_eq!(found, expected, "{listener} at {address}");
         }
     }
 }

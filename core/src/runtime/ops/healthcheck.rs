@@ -5,7 +5,7 @@
 use crate::runtime::exit::Failure;
 use crate::runtime::settings::Settings;
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 /// The limit on the size of a response. Those of `/readyz` are much smaller.
@@ -18,10 +18,8 @@ const RESPONSE_BYTES_MAX: u64 = 1024 * 1024;
 pub fn check(settings: &Settings, path: &str, timeout: Duration) -> Result<String, Failure> {
     let mut address = crate::runtime::listen::resolve("ops_listen", &settings.ops_listen)?;
     if address.ip().is_unspecified() {
-        address.set_ip(match address.ip() {
-            IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
+        // A listener on `[::]` accepts IPv4 too, and many containers have no `::1`.
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     match get(address, path, timeout) {
         Ok((200, body)) => Ok(body),
@@ -71,4 +69,22 @@ fn parse(response: &str) -> Option<(u16, String)> {
     let (head, body) = response.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
     Some((status, body.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::settings::{FlagValues, Pattern};
+
+    #[test]
+    fn a_listener_on_all_addresses_is_checked_over_ipv4() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let all = format!("[::]:{}", address.port());
+        let variables: &[(&str, &str)] = &[("QUORATE_OPS_LISTEN", all.as_str())];
+        let settings =
+            Settings::load_from(Pattern::WorkQueue, &FlagValues::new(), variables).unwrap();
+        let failure = check(&settings, "/readyz", Duration::ZERO).unwrap_err();
+        assert!(failure.message.contains(&address.to_string()), "{failure}");
+    }
 }

@@ -33,7 +33,7 @@ spec:
             - name: QUORATE_ADAPTERS_FILE
               value: /etc/example/adapters.toml
             - name: QUORATE_OPS_LISTEN
-              value: 0.0.0.0:7174
+              value: "[::]:7174"
           ports:
             - name: ops
               containerPort: 7174

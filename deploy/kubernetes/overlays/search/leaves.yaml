@@ -48,7 +48,7 @@ spec:
           restartPolicy: Always
           env:
             - name: QUORATE_LISTEN
-              value: 0.0.0.0:7073
+              value: "[::]:7073"
             - name: QUORATE_TOKEN_FILE
               value: /run/quorate/leaf/token
             - name: QUORATE_UPSTREAM
