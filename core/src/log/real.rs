@@ -326,10 +326,12 @@ impl DiskFile for RealFile {
     }
 }
 
-/// Whether other users can change a directory. The group of this process does not count, because Kubernetes gives that group
-/// write access to a volume.
+/// Whether other users can change a directory. The groups of this process do not count, because Kubernetes gives one of them,
+/// the `fsGroup`, write access to a volume.
 pub(crate) fn is_shared(dir: &std::fs::Metadata) -> bool {
-    let is_own_group = dir.gid() == rustix::process::getegid().as_raw();
+    let mut groups = rustix::process::getgroups().unwrap_or_default();
+    groups.push(rustix::process::getegid());
+    let is_own_group = groups.iter().any(|group| group.as_raw() == dir.gid());
     dir.mode() & if is_own_group { 0o002 } else { 0o022 } != 0
 }
 

@@ -122,6 +122,8 @@ pub(super) async fn from_outside(images: Images) -> anyhow::Result<String> {
         logs(&name)?
     );
 
+    as_an_arbitrary_user_without_ipv6(&e2e, image).await?;
+
     let wrong = run(&[
         "run",
         "--rm",
@@ -151,6 +153,38 @@ pub(super) async fn from_outside(images: Images) -> anyhow::Result<String> {
         open.status.code()
     );
     Ok(format!("drained in {} ms", took.as_millis()))
+}
+
+/// OpenShift chooses the user, with the group 0, and gives the volume to a supplementary group.
+async fn as_an_arbitrary_user_without_ipv6(e2e: &Run, image: &str) -> anyhow::Result<()> {
+    let (name, label) = (e2e.named("arbitrary"), e2e.label());
+    let mut arguments: Vec<&str> = vec![
+        "run",
+        "--detach",
+        "--name",
+        &name,
+        "--label",
+        &label,
+        "--network=none",
+        "--read-only",
+        "--user=1000680000:0",
+        "--group-add=1000680000",
+        "--tmpfs=/data:uid=0,gid=1000680000,mode=2770",
+        "--env=QUORATE_DATA_DIR=/data",
+    ];
+    if std::path::Path::new("/proc/sys/net/ipv6").exists() {
+        arguments.push("--sysctl=net.ipv6.bindv6only=1");
+        arguments.push("--sysctl=net.ipv6.conf.lo.disable_ipv6=1");
+    }
+    arguments.push(image);
+    docker(&arguments)?;
+    until_healthy(&name).await?;
+    let printed = logs(&name)?;
+    ensure!(
+        !printed.contains("chmod go-w"),
+        "the group of the volume counts as other users:\n{printed}"
+    );
+    Ok(())
 }
 
 async fn until_healthy(name: &str) -> anyhow::Result<()> {

@@ -40,8 +40,8 @@ spec:
       serviceAccountName: app
       enableServiceLinks: false
       securityContext:
+        # If your image has no numeric USER other than 0, add runAsUser. OpenShift assigns one.
         runAsNonRoot: true
-        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
       initContainers:

@@ -18,10 +18,8 @@ spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
       securityContext:
+        # If your image has no numeric USER other than 0, add runAsUser. OpenShift assigns one.
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       initContainers:
@@ -107,4 +105,5 @@ spec:
         - name: client
           secret:
             secretName: quorate-leader-election-client
-            defaultMode: 0440
+            # The user is not known here. Only the containers that mount the files can read them.
+            defaultMode: 0444

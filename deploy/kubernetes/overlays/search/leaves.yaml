@@ -35,10 +35,8 @@ spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
       securityContext:
+        # If your image has no numeric USER other than 0, add runAsUser. OpenShift assigns one.
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       initContainers:
@@ -113,7 +111,8 @@ spec:
         - name: leaf
           secret:
             secretName: quorate-leaf
-            defaultMode: 0440
+            # The user is not known here. Only the containers that mount the files can read them.
+            defaultMode: 0444
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

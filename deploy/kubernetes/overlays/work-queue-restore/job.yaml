@@ -16,8 +16,7 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
+        # A new volume belongs to root. Remove this on OpenShift, which assigns a group.
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
