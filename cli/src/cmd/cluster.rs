@@ -13,6 +13,7 @@ use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::service::ClusterService as _;
+use quorate_core::standalone::LOST_MAJORITY;
 use quorate_core::types::Principal;
 use quorate_proto::cluster::{GetResponse, Member};
 use std::io::Write as _;
@@ -97,6 +98,11 @@ async fn status(args: Status, output: Output) -> Outcome {
     let difference = clusters
         .max_by_key(|it| it.config_index)
         .and_then(difference_from_pods);
+    let mut clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());
+    let advice = match clusters.any(lacks_majority) {
+        true => format!("; {LOST_MAJORITY}"),
+        false => String::new(),
+    };
     let document = document(responses);
     output.print(&document)?;
     let serves = document.leader.is_some() && document.nodes.iter().any(|node| node.ready);
@@ -111,9 +117,18 @@ async fn status(args: Status, output: Output) -> Outcome {
     } else {
         Err(Failure::new(
             Exit::Unavailable,
-            "no server that responds is ready and knows a leader; see the reasons above, or pass other members with --servers",
+            format!(
+                "no server that responds is ready and knows a leader; see the reasons above, or pass other members with --servers{advice}"
+            ),
         ))
     }
+}
+
+/// Whether a cluster has no leader, and too few of its voters respond to elect one. A log in a database needs no majority.
+pub(super) fn lacks_majority(cluster: &GetResponse) -> bool {
+    let voters = cluster.members.iter().filter(|it| !it.learner);
+    let silent = voters.clone().filter(|it| it.state.is_none()).count();
+    cluster.leader == 0 && cluster.store.is_empty() && silent > 0 && 2 * silent >= voters.count()
 }
 
 /// Returns the problem of a cluster that has more or fewer voters than its StatefulSet has replicas.
@@ -170,6 +185,9 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
     let row = |server: Option<String>, member: &Member| {
         let Some(state) = &member.state else {
             let reason = match newest.node_id {
+                _ if member.has_successor && newest.leader == 0 => {
+                    "has lost its data, and cannot be replaced without a leader".to_owned()
+                }
                 _ if member.has_successor => format!(
                     "has lost its data, and an empty node waits in its place; unless the members change automatically, run \
                      `quorate cluster replace {}`",
@@ -363,5 +381,26 @@ mod tests {
         ];
         assert_eq!(rows.collect::<Vec<_>>(), expected);
         assert_eq!(document.nodes[2].reason, "does not respond to node 1");
+    }
+
+    #[test]
+    fn a_replacement_is_advised_only_with_a_leader() {
+        for leader in [0, 1] {
+            let mut cluster = response(1, 7, leader);
+            cluster.members[2].has_successor = true;
+            let document = document(vec![("a".into(), Ok(cluster))]);
+            let reason = &document.nodes[2].reason;
+            assert_eq!(reason.contains("cluster replace"), leader != 0, "{reason}");
+        }
+    }
+
+    #[test]
+    fn an_election_or_a_failed_database_is_no_lost_majority() {
+        let mut cluster = response(1, 7, 0);
+        assert!(!lacks_majority(&cluster));
+        cluster.members[1].state = None;
+        assert!(lacks_majority(&cluster));
+        cluster.store = "PostgreSQL".to_owned();
+        assert!(!lacks_majority(&cluster));
     }
 }

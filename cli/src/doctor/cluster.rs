@@ -2,6 +2,7 @@
 
 use super::{Report, node};
 use quorate_core::runtime::cluster::usage_hints;
+use quorate_core::standalone::LOST_MAJORITY;
 use quorate_proto::cluster::{Facts, GetResponse, Member};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,11 +27,11 @@ impl Report {
                 "leader",
                 CLUSTER,
                 "it has no leader",
-                "start and connect a majority of the voters; if their data is lost, see `quorate cluster unsafe-recover --help`",
+                &format!("start and connect a majority of the voters; {LOST_MAJORITY}"),
             );
         }
         for member in &cluster.members {
-            self.connections(member, facts);
+            self.connections(cluster, member, facts);
             if let Some(own) = facts
                 .iter()
                 .find(|it| it.node_id == member.node_id && it.failure.is_empty())
@@ -102,7 +103,7 @@ impl Report {
     }
 
     /// Checks the connections from all other members to this one.
-    fn connections(&mut self, member: &Member, facts: &[Facts]) {
+    fn connections(&mut self, cluster: &GetResponse, member: &Member, facts: &[Facts]) {
         let Member {
             node_id: id, peer, ..
         } = member;
@@ -122,11 +123,17 @@ impl Report {
         if let Some(Facts { failure, .. }) =
             failure.filter(|_| failed.is_empty() || failed.len() == others.count())
         {
+            let if_lost = match cluster.leader {
+                0 => LOST_MAJORITY.to_owned(),
+                _ => format!(
+                    "if its data is lost, start it with an empty directory and run `quorate cluster replace {id} {peer}`"
+                ),
+            };
             return self.add(
                 "peers",
                 &node(*id),
                 &format!("it {failure}"),
-                &format!("start it at {peer}; if its data is lost, start it with an empty directory and run `quorate cluster replace {id} {peer}`"),
+                &format!("start it at {peer}; {if_lost}"),
             );
         }
         for (from, reason) in failed {

@@ -286,3 +286,17 @@ fn placement_and_settings_are_compared_with_the_members() {
     });
     finds("membership of node 2", |it| it.facts[1].starts_alone = true);
 }
+
+#[test]
+fn a_lost_majority_needs_a_recovery_and_no_replacement() {
+    let mut lost = Healthy::new();
+    lost.cluster.leader = 0;
+    for facts in &mut lost.facts[1..] {
+        facts.failure = "does not respond".to_owned();
+    }
+    let mut report = Report::default();
+    report.cluster(&lost.cluster, &lost.facts);
+    let advises = |text: &str| report.findings.iter().any(|it| it.remedy.contains(text));
+    assert!(advises("unsafe-recover") && advises("cluster restore"));
+    assert!(!advises("cluster replace"), "{report:?}");
+}

@@ -50,6 +50,10 @@ pub const JOIN: Setting = Setting("QUORATE_JOIN", "NodeConfig::joining");
 /// The remedy if the data of a node can no longer be used.
 pub const REPLACE_NODE: &str = "do not edit the data directory, and keep it; if the other nodes are a majority, start this one \
     with another, empty directory, and admit it with `quorate cluster replace` (see docs/troubleshooting.md)";
+/// The remedy if a cluster can never elect a leader again, without which no member can be replaced.
+#[doc(hidden)]
+pub const LOST_MAJORITY: &str = "if a majority of the voters has lost its data, run `quorate cluster unsafe-recover` on a survivor, \
+    or `quorate cluster restore` with a backup (see docs/backup.md)";
 /// The memory of a node.
 pub const MEMORY_BYTES: Setting = Setting("QUORATE_MEMORY_BYTES", "NodeConfig::memory_bytes");
 /// The state of a queue whose database may be a copy. A ready process begins its reason with this text, by which the hints of all

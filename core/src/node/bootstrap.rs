@@ -16,7 +16,7 @@
 use super::Config;
 use super::peers::{Answers, ClusterMembership, Peers, members_of};
 use crate::replica::{Member, Members, Role, id_from_wire};
-use crate::standalone::{JOIN, PEERS};
+use crate::standalone::{JOIN, LOST_MAJORITY, PEERS};
 use crate::types::{ClusterId, DiskId, NodeId};
 use std::time::Duration;
 
@@ -248,12 +248,15 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
             cluster,
             format!(
                 "this node has an empty data directory; the leader of cluster {cluster} admits it when the other members are a \
-                 healthy majority"
+                 healthy majority; {LOST_MAJORITY}"
             ),
         ),
-        Some(_) => BootstrapRound::NotAdmitted(cluster, format!("{problem} run `{command}`")),
+        Some(_) => BootstrapRound::NotAdmitted(
+            cluster,
+            format!("{problem} run `{command}`, which needs a leader; {LOST_MAJORITY}"),
+        ),
         None => BootstrapRound::Refused(format!(
-            "{problem} start it with {JOIN}, and run `{command}`"
+            "{problem} start it with {JOIN}, and run `{command}`, which needs a leader; {LOST_MAJORITY}"
         )),
     }
 }
@@ -354,7 +357,7 @@ mod tests {
             let joining = config(me.me.raft_id).joining();
             let round = super::evaluate(&me, &joining, &answers([formed(1)]), ClusterId(8));
             assert!(
-                matches!(&round, BootstrapRound::NotAdmitted(CLUSTER, why) if why.ends_with(command)),
+                matches!(&round, BootstrapRound::NotAdmitted(CLUSTER, why) if why.contains(command) && why.ends_with(LOST_MAJORITY)),
                 "{round:?}"
             );
         }

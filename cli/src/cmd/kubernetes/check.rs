@@ -1,11 +1,14 @@
 //! `quorate kubernetes check`: the hook that refuses an upgrade, which would stop a pod that the majority needs.
 
 use super::report;
+use crate::cmd::cluster::lacks_majority;
 use crate::connect;
 use crate::errors::{Failure, Outcome};
 use clap::Args;
+use quorate_core::error::Code;
 use quorate_core::kubernetes::Kubernetes;
 use quorate_core::runtime::settings::ClientFlags;
+use quorate_core::standalone::LOST_MAJORITY;
 use quorate_proto::cluster::GetResponse;
 use std::time::{Duration, Instant};
 
@@ -40,6 +43,10 @@ impl Check {
         loop {
             let problems = match cluster.describe_once(REQUEST_TIMEOUT).await {
                 Ok(state) => problems(&state),
+                // Without a majority, no pod is ready, so the Service has no endpoint.
+                Err(error) if error.code == Code::NoQuorum => {
+                    vec![error.detail, LOST_MAJORITY.to_owned()]
+                }
                 Err(error) => vec![error.detail],
             };
             if problems.is_empty() {
@@ -74,5 +81,21 @@ fn problems(cluster: &GetResponse) -> Vec<String> {
     let changing = cluster
         .changing
         .then(|| "the members are being changed".to_owned());
-    unhealthy.chain(changing).collect()
+    let advice = lacks_majority(cluster).then(|| LOST_MAJORITY.to_owned());
+    unhealthy.chain(changing).chain(advice).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_proto::cluster::Member;
+
+    #[test]
+    fn a_lost_majority_names_the_recovery() {
+        let cluster = GetResponse {
+            members: vec![Member::default(); 3],
+            ..GetResponse::default()
+        };
+        assert_eq!(problems(&cluster).last().unwrap(), LOST_MAJORITY);
+    }
 }

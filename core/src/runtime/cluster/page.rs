@@ -82,7 +82,8 @@ impl ClusterView {
         }
         let heading = format!("{responding} of {} in contact", all.of("voter"));
         let Some(leader) = &self.leader else {
-            let text = "No node leads, so requests fail. A leader needs a majority of the voters.";
+            let text = "No node leads, so requests fail. A leader needs a majority of the voters. If their data is lost, \
+                run quorate cluster unsafe-recover on a survivor, or restore a backup.";
             return ("dead", heading, text.to_owned());
         };
         let spare = match responding.saturating_sub(all / 2 + 1) {
