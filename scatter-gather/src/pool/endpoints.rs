@@ -4,9 +4,9 @@ use crate::definition::EndpointName;
 use futures::TryStreamExt as _;
 use quorate_core::kubernetes::{ApiError, Event, Kubernetes, Slice, SliceList, slices_path};
 use quorate_core::lock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -54,6 +54,7 @@ impl Endpoints {
             known => Ok(choose(
                 known.iter().flatten().flat_map(Slices::values),
                 name.pod,
+                has_route,
             )),
         }
     }
@@ -76,21 +77,48 @@ impl Endpoints {
 }
 
 /// Returns the addresses of the ready pods. Pods that are shutting down count only if there are no others.
-fn choose<'a>(slices: impl Iterator<Item = &'a Slice>, pod: Option<&str>) -> Vec<IpAddr> {
+fn choose<'a>(
+    slices: impl Iterator<Item = &'a Slice>,
+    pod: Option<&str>,
+    has_route: fn(IpAddr) -> bool,
+) -> Vec<IpAddr> {
     let (mut ready, mut terminating) = (Vec::new(), Vec::new());
     for endpoint in slices.flat_map(|slice| slice.endpoints.iter().flatten()) {
         let conditions = endpoint.conditions;
         // `ready` is always true in a Service with publishNotReadyAddresses.
         let is_serving = conditions.serving.or(conditions.ready).unwrap_or(true);
         if is_serving && (pod.is_none() || endpoint.hostname.as_deref() == pod) {
-            let address = endpoint.address();
+            let address = endpoint.address().map(|it| (endpoint.name(), it));
             match conditions.terminating {
                 Some(true) => terminating.extend(address),
                 _ => ready.extend(address),
             }
         }
     }
-    if ready.is_empty() { terminating } else { ready }
+    let pods = if ready.is_empty() { terminating } else { ready };
+    one_family_each(&pods, has_route)
+}
+
+/// Returns the addresses of named pods. A dual-stack Service lists a pod in both families, and a hedge must not go to the same pod.
+/// IPv4 is preferred, because many leaves listen only on `0.0.0.0`.
+fn one_family_each(pods: &[(Option<&str>, IpAddr)], has_route: fn(IpAddr) -> bool) -> Vec<IpAddr> {
+    let listed = BTreeSet::from_iter(pods.iter().map(|(name, it)| (*name, it.is_ipv4())));
+    let (dual, mut chosen): (Vec<_>, Vec<_>) = pods
+        .iter()
+        .copied()
+        .partition(|(name, it)| name.is_some() && listed.contains(&(*name, !it.is_ipv4())));
+    let uses_ipv4 = dual.iter().any(|(_, it)| it.is_ipv4() && has_route(*it));
+    chosen.extend(dual.into_iter().filter(|(_, it)| it.is_ipv4() == uses_ipv4));
+    chosen.into_iter().map(|(_, address)| address).collect()
+}
+
+/// Whether this host has a route to an address in IPv4. Connecting a UDP socket sends nothing and does not block.
+fn has_route(address: IpAddr) -> bool {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0));
+    // A lack of file descriptors must not change the family.
+    socket
+        .ok()
+        .is_none_or(|it| it.connect((address, 1)).is_ok())
 }
 
 /// Publishes the slices of a Service while anybody reads them. The last ones stay while Kubernetes does not respond.
@@ -169,9 +197,35 @@ mod tests {
         let slices =
             json!([{"metadata": {}, "endpoints": endpoints}, {"metadata": {}, "endpoints": null}]);
         let slices: Vec<Slice> = serde_json::from_value(slices).unwrap();
-        let chosen = |pod| Vec::from_iter(choose(slices.iter(), pod).iter().map(IpAddr::to_string));
+        let chosen = |pod| {
+            Vec::from_iter(
+                choose(slices.iter(), pod, |_| true)
+                    .iter()
+                    .map(IpAddr::to_string),
+            )
+        };
         assert_eq!(chosen(None), ["10.0.0.1"]);
         assert_eq!(chosen(Some("leaf-2")), ["10.0.0.2"]);
         assert!(chosen(Some("leaf-3")).is_empty() && chosen(Some("leaf-4")).is_empty());
+    }
+
+    #[test]
+    fn a_pod_of_a_dual_stack_service_is_one_replica_in_a_family_with_a_route() {
+        let pod = |name: &str, ip: &str| json!({"addresses": [ip], "targetRef": {"kind": "Pod", "name": name}});
+        let slices = json!([
+            {"metadata": {}, "endpoints": [pod("a", "fd00::1"), pod("b", "fd00::2")]},
+            {"metadata": {}, "endpoints": [pod("b", "10.0.0.2")]},
+        ]);
+        let slices: Vec<Slice> = serde_json::from_value(slices).unwrap();
+        let chosen = |route: fn(IpAddr) -> bool| {
+            Vec::from_iter(
+                choose(slices.iter(), None, route)
+                    .iter()
+                    .map(IpAddr::to_string),
+            )
+        };
+        assert_eq!(chosen(|_| true), ["fd00::1", "10.0.0.2"]);
+        assert_eq!(chosen(|_| false), ["fd00::1", "fd00::2"]);
+        assert!(has_route(Ipv4Addr::LOCALHOST.into()));
     }
 }

@@ -37,6 +37,8 @@ pub struct Slice {
 #[derive(Clone, Debug, Deserialize)]
 pub struct Endpoint {
     addresses: Vec<String>,
+    #[serde(rename = "targetRef")]
+    target: Option<Metadata>,
     /// The state of the pod.
     #[serde(default)]
     pub conditions: Conditions,
@@ -56,6 +58,13 @@ pub struct Conditions {
 }
 
 impl Endpoint {
+    /// Returns the name by which the slices of both address families list it.
+    #[doc(hidden)]
+    pub fn name(&self) -> Option<&str> {
+        let pod = self.target.as_ref().map(|it| it.name.as_str());
+        pod.or(self.hostname.as_deref())
+    }
+
     /// Returns its address.
     pub fn address(&self) -> Option<IpAddr> {
         self.addresses.first()?.parse().ok()
