@@ -11,8 +11,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use rustix::fs::Stat;
 use std::fmt;
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -84,14 +85,16 @@ impl Store for Directory {
         checked.map_err(|error| unusable(&self.root, error))
     }
 
-    async fn read(&self, name: &str) -> Result<Content, BlobError> {
+    async fn read_from(&self, name: &str, offset: u64) -> Result<(Content, String), BlobError> {
         let (root, path) = (self.root.clone(), name.to_owned());
         let opened = blocking(move || {
-            let file = Dir::existing(&root)?.open_file(&path)?;
-            Ok((file.metadata()?.len(), file))
+            let mut file = Dir::existing(&root)?.open_file(&path)?;
+            let metadata = file.metadata()?;
+            file.seek(SeekFrom::Start(offset.min(metadata.len())))?;
+            Ok((metadata, file))
         });
         let what = format!("reading {name}");
-        let (size, file) = opened.await.map_err(|error| match error.kind() {
+        let (metadata, file) = opened.await.map_err(|error| match error.kind() {
             _ if is_missing(&error) => BlobError::Missing {
                 uri: name.to_owned(),
                 store: self.to_string(),
@@ -100,7 +103,15 @@ impl Store for Directory {
             _ => BlobError::failed(&what, error),
         })?;
         let stream = chunks_of(file, what);
-        Ok(Content { size, stream })
+        let size = metadata.len().saturating_sub(offset);
+        // The inode can differ between the hosts that mount the directory.
+        let version = format!(
+            "{}.{}-{}",
+            metadata.mtime(),
+            metadata.mtime_nsec(),
+            metadata.len()
+        );
+        Ok((Content { size, stream }, version))
     }
 
     async fn write(&self, name: &str, source: &mut Source) -> Result<bool, BlobError> {

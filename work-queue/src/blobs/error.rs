@@ -116,6 +116,16 @@ impl BlobError {
         Self::Failed { what, error }
     }
 
+    /// Returns the error for a file that was replaced during its download.
+    #[cfg(any(feature = "s3", feature = "server"))]
+    pub(super) fn replaced(name: &str) -> Self {
+        Self::Damaged {
+            uri: name.to_owned(),
+            found: "a new version".into(),
+            expected: "the one whose download has begun".into(),
+        }
+    }
+
     /// Whether another attempt may succeed, possibly on a worker with another store. This is false if the reference or the URL of
     /// the store is invalid.
     pub fn is_transient(&self) -> bool {

@@ -12,6 +12,8 @@ mod bucket;
 #[cfg_attr(windows, path = "no_directory.rs")]
 mod directory;
 mod error;
+#[cfg(feature = "server")]
+pub(crate) mod remote;
 mod source;
 mod value;
 
@@ -102,7 +104,7 @@ pub(crate) struct Content {
     pub(crate) stream: Chunks,
 }
 
-/// The operations of a directory or a bucket. [`Blobs`] has checked all names. `Display` shows the location.
+/// The operations of a directory, a bucket or the servers. [`Blobs`] has checked all names. `Display` shows the location.
 #[async_trait]
 trait Store: fmt::Debug + fmt::Display + Send + Sync {
     /// Returns the URL of a name.
@@ -126,10 +128,25 @@ trait Store: fmt::Debug + fmt::Display + Send + Sync {
         None
     }
 
+    /// See [`Blobs::remote`].
+    #[cfg(feature = "server")]
+    fn remote(&self) -> Option<&remote::Remote> {
+        None
+    }
+
     /// See [`Blobs::check`].
     async fn check(&self) -> Result<(), BlobError>;
 
-    async fn read(&self, name: &str) -> Result<Content, BlobError>;
+    /// Returns the content from the byte `offset` on, and a text that changes when the file is replaced.
+    async fn read_from(&self, name: &str, offset: u64) -> Result<(Content, String), BlobError>;
+
+    async fn read(&self, name: &str) -> Result<Content, BlobError> {
+        Ok(self.read_from(name, 0).await?.0)
+    }
+
+    async fn size(&self, name: &str) -> Result<u64, BlobError> {
+        Ok(self.read(name).await?.size)
+    }
 
     /// Reads a file. A bucket fails unless the file has this [`BlobEntry::version`].
     async fn read_version(&self, name: &str, _version: &str) -> Result<Content, BlobError> {
@@ -269,6 +286,11 @@ impl Blobs {
 
     /// Returns the name within the store that a reference stands for.
     fn resolve(&self, uri: &str) -> Result<String, BlobError> {
+        // Only the servers know the location of their store.
+        #[cfg(feature = "server")]
+        if self.remote().is_some() && is_url(uri) {
+            return Ok(uri.to_owned());
+        }
         let through_link = || {
             let given = url_path(uri)?;
             let real = given.canonicalize().ok()?;
@@ -323,11 +345,22 @@ impl Blobs {
         self.store.read(&self.resolve(uri)?).await
     }
 
+    /// See [`Store::read_from`].
+    #[cfg(feature = "server")]
+    pub(crate) async fn read_from(
+        &self,
+        uri: &str,
+        offset: u64,
+    ) -> Result<(Content, String), BlobError> {
+        self.store.read_from(&self.resolve(uri)?, offset).await
+    }
+
     /// Whether the store has a file with the name and the size of a reference. Its content is not read.
     #[doc(hidden)]
     pub async fn contains(&self, blob: &Blob) -> Result<bool, BlobError> {
-        match self.read(&blob.uri).await {
-            Ok(content) => Ok(content.size == blob.size),
+        let size = async { self.store.size(&self.resolve(&blob.uri)?).await };
+        match size.await {
+            Ok(size) => Ok(size == blob.size),
             Err(
                 BlobError::Missing { .. } | BlobError::Special(_) | BlobError::Elsewhere { .. },
             ) => Ok(false),
@@ -487,7 +520,7 @@ fn chunks_of(file: std::fs::File, what: String) -> Chunks {
 }
 
 /// Whether a name stays within the store, and is the only spelling of its file.
-fn is_plain(name: &str) -> bool {
+pub(crate) fn is_plain(name: &str) -> bool {
     !name.contains('\0') && !name.split('/').any(|part| matches!(part, "" | "." | ".."))
 }
 

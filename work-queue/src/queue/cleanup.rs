@@ -41,6 +41,10 @@ impl Queue {
     /// Servers with a blob store do this automatically. An application with an embedded replica must call it regularly.
     pub async fn collect_blobs(&self, dry_run: bool) -> Result<BlobUsage, Error> {
         self.check_running()?;
+        #[cfg(feature = "server")]
+        if let Some(remote) = self.required_blobs()?.remote() {
+            return Box::pin(remote.collect(dry_run)).await;
+        }
         collect(
             &*self.service,
             &with_timeout(self.timeout),

@@ -62,6 +62,52 @@ fn is_reusable(copy: &BlobEntry, view: &BlobStoreView) -> bool {
     }
 }
 
+/// Returns the place of a file below `copies`, the folder of its hash with a final slash, and whether it is stored there already.
+pub(crate) async fn find_copy<F: Future<Output = Result<Answer, Error>>>(
+    blobs: &Blobs,
+    copies: &str,
+    name: &str,
+    size: u64,
+    ask: impl Fn(Query) -> F,
+) -> Result<(String, bool), BlobError> {
+    let what = if size < RESUMED_BYTES_MIN {
+        Listing::Files
+    } else {
+        Listing::Everything
+    };
+    let mut entries = blobs.entries(copies, what);
+    loop {
+        let entry = match entries.try_next().await {
+            // The permission to list is optional for writers.
+            Ok(None) | Err(BlobError::Rejected { .. }) => break,
+            Ok(Some(entry)) => entry,
+            Err(error) => return Err(error),
+        };
+        let copy = entry
+            .name
+            .strip_prefix(copies)
+            .and_then(|rest| rest.split_once('/'));
+        if copy.is_none_or(|(_, found)| found != name) {
+            continue;
+        }
+        let names = vec![entry.name.as_str().into()];
+        let view = ask(Query::BlobStore { names })
+            .await
+            .and_then(Answer::blob_store);
+        if !is_reusable(&entry, &view.map_err(BlobError::Request)?) {
+            continue;
+        }
+        if entry.upload.is_some() {
+            return Ok((entry.name, false));
+        }
+        if entry.size == size {
+            return Ok((entry.name, true));
+        }
+    }
+    let random = rand::random::<u128>();
+    Ok((format!("{copies}{random:032x}/{name}"), false))
+}
+
 impl Queue {
     /// Copies a file to the store of [`Queue::blobs`], and returns the reference for [`JobBuilder::input`](crate::JobBuilder::input).
     /// If the store already has a copy with the same name and content, that one is used. An interrupted upload to S3 continues.
@@ -88,8 +134,7 @@ impl Queue {
     pub async fn upload_hashed(&self, file: &Path, content: &Blob) -> Result<Option<Blob>, Error> {
         let blobs = self.required_blobs()?;
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        let folder = format!("{}/submitted", self.blob_folder().await?);
-        let stored = self.store_hashed(blobs, &folder, &name, content.clone(), || {
+        let stored = self.store_hashed(blobs, "submitted", &name, content.clone(), || {
             Source::open(file)
         });
         match stored.await {
@@ -137,59 +182,30 @@ impl Queue {
         name: &str,
         open: impl Fn() -> Result<Source, BlobError>,
     ) -> Result<Blob, BlobError> {
-        let folder = self.blob_folder().await.map_err(BlobError::Request)?;
         let blob = open()?.finish(name).await?;
-        let folder = format!("{folder}/{kind}");
-        self.store_hashed(blobs, &folder, name, blob, open).await
+        self.store_hashed(blobs, kind, name, blob, open).await
     }
 
-    /// Finds or stores the content that `blob` describes, as `SHA256/RANDOM/NAME` in a folder.
+    /// Finds or stores the content that `blob` describes, like [`Queue::store_shared`].
     async fn store_hashed(
         &self,
         blobs: &Blobs,
-        folder: &str,
+        kind: &str,
         name: &str,
         mut blob: Blob,
         open: impl Fn() -> Result<Source, BlobError>,
     ) -> Result<Blob, BlobError> {
-        let copies = format!("{folder}/{}/", blob.sha256);
-        let what = if blob.size < RESUMED_BYTES_MIN {
-            Listing::Files
-        } else {
-            Listing::Everything
-        };
-        let mut entries = blobs.entries(&copies, what);
-        let mut uri = format!("{copies}{:032x}/{name}", rand::random::<u128>());
-        loop {
-            let entry = match entries.try_next().await {
-                // The permission to list is optional for writers.
-                Ok(None) | Err(BlobError::Rejected { .. }) => break,
-                Ok(Some(entry)) => entry,
-                Err(error) => return Err(error),
-            };
-            let copy = entry
-                .name
-                .strip_prefix(&copies)
-                .and_then(|rest| rest.split_once('/'));
-            if copy.is_none_or(|(_, found)| found != name) {
-                continue;
-            }
-            let names = vec![entry.name.as_str().into()];
-            let view = self
-                .query(Query::BlobStore { names })
-                .await
-                .and_then(Answer::blob_store);
-            if !is_reusable(&entry, &view.map_err(BlobError::Request)?) {
-                continue;
-            }
-            if entry.upload.is_some() {
-                uri = entry.name;
-                break;
-            }
-            if entry.size == blob.size {
-                blob.uri = entry.name.into();
-                return Ok(blob);
-            }
+        #[cfg(feature = "server")]
+        if let Some(remote) = blobs.remote().filter(|_| kind == "submitted") {
+            return Box::pin(remote.upload(name, blob, open)).await;
+        }
+        let folder = self.blob_folder().await.map_err(BlobError::Request)?;
+        let copies = format!("{folder}/{kind}/{}/", blob.sha256);
+        let ask = |query: Query| self.query(query);
+        let (uri, is_stored) = find_copy(blobs, &copies, name, blob.size, ask).await?;
+        if is_stored {
+            blob.uri = uri.into();
+            return Ok(blob);
         }
         blobs.write(&uri, open()?.expecting(blob)).await
     }

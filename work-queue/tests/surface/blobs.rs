@@ -172,3 +172,43 @@ async fn many_outputs_become_a_list() {
     let listed = list.text().lines().map(|it| it.parse::<Value>().unwrap());
     assert!(listed.eq(files));
 }
+
+/// Proves that the name of a copy accepts only its content, cannot become a list, and is found again.
+#[tokio::test]
+async fn a_prepared_upload_keeps_the_name_of_its_file() {
+    let container = Container::start(true).await;
+    let http = container.http();
+    let content = Bytes::from_static(b"content");
+    let stored = http
+        .send("PUT", "/v1/blobs/a", &[], content.clone())
+        .await
+        .ok();
+    let (uploads, hash) = ("/v1/blob-store/uploads", stored["sha256"].as_str().unwrap());
+    let file = |name: &str| json!({ "name": name, "sha256": hash, "size": 7 });
+    for name in ["", "..", "files/_list-of-1-files.jsonl"] {
+        assert_eq!(http.post(uploads, &file(name)).await.status, 400, "{name}");
+    }
+    let target = http.post(uploads, &file("Film")).await.ok();
+    assert_eq!(target["stored"], false);
+    let path = format!("/v1/blobs/{}", target["uri"].as_str().unwrap());
+    let checked = format!("{path}?sha256={hash}");
+    let list = checked.replace("Film", "files/_list-of-1-files.jsonl");
+    let other_folder = checked.replacen(hash, &"0".repeat(64), 1);
+    for (path, body, status) in [
+        (&path, content.clone(), 400),
+        (&list, content.clone(), 400),
+        (&other_folder, content.clone(), 400),
+        (&checked, Bytes::from_static(b"another"), 400),
+        (&checked, content, 201),
+    ] {
+        assert_eq!(
+            http.send("PUT", path, &[], body).await.status,
+            status,
+            "{path}"
+        );
+    }
+    let found = http.post(uploads, &file("Film")).await.ok();
+    assert_eq!(found, json!({ "uri": target["uri"], "stored": true }));
+    assert_eq!(http.get(&format!("{path}?offset=3")).await.text(), "tent");
+    assert_eq!(http.get(&format!("{checked}&offset=3")).await.status, 400);
+}

@@ -85,6 +85,7 @@ const ROUTES: &[&str] = &[
     "GET /v1/blob-store",
     "PUT /v1/blob-store",
     "POST /v1/blob-store/gc",
+    "POST /v1/blob-store/uploads",
 ];
 
 /// Proves that the OpenAPI document contains exactly the implemented routes, and that each has a handler.

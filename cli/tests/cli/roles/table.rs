@@ -83,6 +83,7 @@ fn body(request: &str, names: &Value) -> Value {
         (_, "transfer") if path.contains("elections") => json!({"to": "other"}),
         (_, "revoke" | "force-release") => json!({"reason": "r"}),
         (_, "blob-store") => json!({"keep_ms": 172_800_000}),
+        (_, "uploads") => json!({"name": "a", "sha256": "0".repeat(64), "size": 1}),
         (_, "log") => json!({"filter": "info"}),
         (_, "{fanout}") => fanout(),
         _ => json!({}),

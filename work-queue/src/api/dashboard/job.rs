@@ -205,7 +205,7 @@ pub(super) async fn log(
             "no log of attempt {number} is stored; the page of job {id} links those that are"
         );
     };
-    let mut response = download(&visit.api, &visit.caller, &log.uri, None).await?;
+    let mut response = download(&visit.api, &visit.caller, &log.uri, None, 0).await?;
     let text = HeaderValue::from_static("text/plain; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, text);
     Ok(response)

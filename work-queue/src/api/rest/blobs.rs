@@ -20,12 +20,13 @@ use axum::routing::get as axum_get;
 use axum::{Json, Router};
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{StatusCode, Uri};
 use quorate_core::access::Role;
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::api::QueryCaller;
 use quorate_core::runtime::extract::{self, Path};
+use quorate_core::text::hex;
 use quorate_core::types::Name;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ const SEGMENTS_MAX: usize = 8;
 /// The blob store of a container.
 #[derive(Clone, Debug)]
 pub(crate) struct BlobStore {
-    blobs: Blobs,
+    pub(super) blobs: Blobs,
     uploads: Arc<Semaphore>,
 }
 
@@ -156,7 +157,7 @@ pub(super) fn routes() -> Router<Api> {
     Router::new().route("/v1/blobs/{*name}", axum_get(get).put(put))
 }
 
-fn store(api: &Api) -> Result<&BlobStore, Error> {
+pub(super) fn store(api: &Api) -> Result<&BlobStore, Error> {
     api.blobs.as_ref().ok_or_else(|| {
         Error::new(
             Code::Unimplemented,
@@ -187,7 +188,7 @@ struct BlobName(());
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Expected {
-    /// The SHA-256 of the file. Other content is neither stored nor returned completely.
+    /// The SHA-256 of the file. Other content is not stored.
     #[param(pattern = "^[0-9a-f]{64}$")]
     sha256: Option<String>,
 }
@@ -210,6 +211,18 @@ impl Expected {
             size: 0,
         }))
     }
+}
+
+/// The parameters of a download.
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Wanted {
+    /// The SHA-256 of the file. Other content is not returned completely.
+    #[param(pattern = "^[0-9a-f]{64}$")]
+    sha256: Option<String>,
+    /// The number of bytes to skip, which must be less than the size. It continues a download if the `ETag` is still the same.
+    offset: Option<u64>,
 }
 
 /// Checks the name of a new blob. Its segments follow the rules for names of queues.
@@ -279,7 +292,9 @@ pub(super) async fn put(
     request: Request,
 ) -> Result<(StatusCode, Json<Blob>), Error> {
     let store = store(&api)?;
-    check_name(&name)?;
+    // A copy keeps the name of its file, which can have any characters.
+    let folder = super::uploads::folder_of(&name, expected.sha256.as_deref());
+    check_name(folder.unwrap_or(&name))?;
     api.service.check_upload(&caller, &name).await?;
     if name.starts_with(OWN) {
         let query = Query::BlobStore { names: Vec::new() };
@@ -355,13 +370,13 @@ fn received(body: BodyDataStream) -> impl Stream<Item = Result<Bytes, Error>> {
 }
 
 /// Returns a file as it was stored. To download an output of a job, append its `uri` to `/v1/blobs/` without changes.
-#[utoipa::path(get, path = "/v1/blobs/{name}", tag = "blobs", params(("name" = inline(BlobName), Path), Expected),
+#[utoipa::path(get, path = "/v1/blobs/{name}", tag = "blobs", params(("name" = inline(BlobName), Path), Wanted),
     responses((status = 200, body = serde_json::Value, content_type = "application/octet-stream")))]
 pub(super) async fn get(
     State(api): State<Api>,
     QueryCaller(caller): QueryCaller,
     Path(name): Path<String>,
-    extract::Query(expected): extract::Query<Expected>,
+    extract::Query(wanted): extract::Query<Wanted>,
     uri: Uri,
 ) -> Result<Response, Error> {
     // A `file:` URL is passed as it was received, because the store does its own percent-decoding.
@@ -369,7 +384,13 @@ pub(super) async fn get(
     let name = url
         .filter(|url| url.starts_with("file://"))
         .unwrap_or(&name);
-    download(&api, &caller, name, expected.sha256).await
+    let offset = wanted.offset.unwrap_or(0);
+    ensure!(
+        offset == 0 || wanted.sha256.is_none(),
+        InvalidArgument,
+        "sha256: a part of a file cannot be verified; leave out sha256 or offset"
+    );
+    download(&api, &caller, name, wanted.sha256, offset).await
 }
 
 /// Returns the response with a blob, if the caller may read it. With `sha256`, other content is not returned completely.
@@ -378,6 +399,7 @@ pub(in crate::api) async fn download(
     caller: &RequestContext,
     name: &str,
     sha256: Option<String>,
+    offset: u64,
 ) -> Result<Response, Error> {
     let (blobs, expected) = (&store(api)?.blobs, Expected { sha256 });
     let name = blobs.name_of(name).unwrap_or_else(|| name.to_owned());
@@ -388,19 +410,20 @@ pub(in crate::api) async fn download(
         "this reference stands for several files; append {SUFFIX} to download their references, one per line"
     );
     let read = async {
-        let Content { size, stream } = blobs.read(&name).await?;
+        let (Content { size, stream }, version) = blobs.read_from(&name, offset).await?;
         if expected.sha256.is_none() {
-            return Ok((size, stream));
+            return Ok((size, version, stream));
         }
         let source = expected.of(&name, Source::new(stream, Some(size)))?;
-        Ok((size, source.verified().await?))
+        Ok((size, version, source.verified().await?))
     };
-    let (size, stream) = caller
+    let (size, version, stream) = caller
         .audited("get_blob", Role::Reader, &name, read)
         .await?;
     let response = Response::builder()
         .header(CONTENT_TYPE, "application/octet-stream")
         .header(CONTENT_LENGTH, size)
+        .header(ETAG, format!("\"{}\"", hex(version.as_bytes())))
         .body(Body::from_stream(stream));
     response.map_err(|error| Error::new(Code::Internal, error.to_string()))
 }

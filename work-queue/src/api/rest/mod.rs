@@ -10,6 +10,7 @@ mod json;
 mod leases;
 mod pipelines;
 mod routes;
+mod uploads;
 
 pub(super) use blobs::{BlobStore, download};
 pub(super) use bodies::label;

@@ -9,6 +9,7 @@ use super::json::{
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
 use crate::api::Api;
+use crate::blobs::remote::{NewUpload, UploadTarget};
 use crate::check::{range, within};
 use crate::json::data::read_bytes;
 use crate::json::job::Enqueue;
@@ -306,6 +307,9 @@ routes! {
         /// Replaces the keep time, the quota and the interval of the cleanup.
         put "/v1/blob-store" configure_blobs {settings: Json<BlobSettings>} -> 200 BlobStatus: |call|
             call.change(Command::ConfigureBlobs { settings }, Query::BlobStore { names: Vec::new() }, Answer::blob_store).await;
+        /// Finds the copy of a file with this name and content, or returns the name for a new one. Stores nothing.
+        post "/v1/blob-store/uploads" prepare_upload {body: Json<NewUpload>} -> 200 UploadTarget: |call|
+            super::uploads::prepare(&call.api, &call.caller, body).await.map(JsonResponse::from);
         /// Deletes the files to which nothing has referred for the keep time, and measures the usage.
         post "/v1/blob-store/gc" collect_blobs {body: Json<Collect>} -> 200 BlobUsage: |call|
             super::blobs::collect(&call.api, &call.caller, body.dry_run).await.map(JsonResponse::from);

@@ -17,36 +17,36 @@ struct Download {
     body: Option<Body>,
 }
 
+/// Returns the content from `offset` on, and its ETag.
 pub(super) async fn start(
     bucket: &Bucket,
     name: &str,
     etag: Option<&str>,
-) -> Result<Content, BlobError> {
+    offset: u64,
+) -> Result<(Content, String), BlobError> {
     let key = bucket.key(name);
-    let object = bucket.retry(|| bucket.service().get(&key, etag, 0)).await;
+    let object = bucket
+        .retry(|| bucket.service().get(&key, etag, offset))
+        .await;
     let object = object.map_err(|fault| error(bucket, name, &fault))?;
     let size = object.size;
     let download = Download {
         bucket: bucket.clone(),
         name: name.to_owned(),
-        etag: object.etag,
-        size,
-        received: 0,
+        etag: object.etag.clone(),
+        size: offset.saturating_add(size),
+        received: offset,
         body: Some(object.body),
     };
     let stream = stream::try_unfold(download, Download::next).boxed();
-    Ok(Content { size, stream })
+    Ok((Content { size, stream }, object.etag))
 }
 
 fn error(bucket: &Bucket, name: &str, fault: &Fault) -> BlobError {
     if !fault.is_condition_unmet() {
         return bucket.error(name, fault);
     }
-    BlobError::Damaged {
-        uri: name.to_owned(),
-        found: "a new version".into(),
-        expected: "the one whose download has begun".into(),
-    }
+    BlobError::replaced(name)
 }
 
 impl Download {

@@ -158,13 +158,14 @@ impl Store for Bucket {
         Err(self.error("", &Fault::permanent(reason)))
     }
 
-    async fn read(&self, name: &str) -> Result<Content, BlobError> {
-        download::start(self, name, None).await
+    async fn read_from(&self, name: &str, offset: u64) -> Result<(Content, String), BlobError> {
+        download::start(self, name, None, offset).await
     }
 
     async fn read_version(&self, name: &str, version: &str) -> Result<Content, BlobError> {
         // Some servers list no ETags.
-        download::start(self, name, Some(version).filter(|etag| !etag.is_empty())).await
+        let etag = Some(version).filter(|etag| !etag.is_empty());
+        Ok(download::start(self, name, etag, 0).await?.0)
     }
 
     async fn write(&self, name: &str, source: &mut Source) -> Result<bool, BlobError> {
