@@ -12,6 +12,7 @@ use quorate_leader_election::server::store_of;
 use quorate_proto::cluster::GetResponse;
 use quorate_work_queue::{Blobs, Queue};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 // The options of a command that works on a cluster or on the local state.
 #[derive(Debug, Args)]
@@ -27,20 +28,64 @@ pub(crate) struct Target {
 pub(crate) struct Connection {
     pub(crate) queue: Queue,
     pub(crate) settings: Settings,
+    /// The blob store of the servers, once they have been asked for it.
+    served: OnceCell<Option<Blobs>>,
+}
+
+impl Connection {
+    fn new(queue: Queue, settings: Settings) -> Self {
+        let served = OnceCell::new();
+        Self {
+            queue,
+            settings,
+            served,
+        }
+    }
+
+    /// Returns a connection to the cluster that the settings name.
+    pub(crate) fn of_cluster(settings: Settings) -> Outcome<Self> {
+        Ok(Self::new(queue_of(&settings)?, settings))
+    }
+
+    /// Opens the blob store of the settings for writing, or else returns that of the servers.
+    pub(crate) async fn blobs(&self) -> Outcome<Option<Blobs>> {
+        self.or_served(blobs(&self.settings)?).await
+    }
+
+    /// Like [`Self::blobs`], but creates no directory.
+    pub(crate) async fn existing_blobs(&self) -> Outcome<Option<Blobs>> {
+        self.or_served(existing_blobs(&self.settings)?).await
+    }
+
+    /// Like [`Self::existing_blobs`], but asks the servers only if there are files.
+    pub(crate) async fn blobs_to_fetch(&self, has_files: bool) -> Outcome<Option<Blobs>> {
+        match has_files {
+            true => self.existing_blobs().await,
+            false => existing_blobs(&self.settings),
+        }
+    }
+
+    async fn or_served(&self, own: Option<Blobs>) -> Outcome<Option<Blobs>> {
+        if own.is_some() {
+            return Ok(own);
+        }
+        let config = self.settings.cluster()?;
+        let ask = || Box::pin(served_blobs(&self.queue, &config));
+        Ok(self.served.get_or_try_init(ask).await?.clone())
+    }
 }
 
 impl Target {
     pub(crate) async fn connect(&self) -> Outcome<Connection> {
         let mut settings = settings(&self.client)?;
         if !self.local {
-            let queue = queue_of(&settings)?;
-            return Ok(Connection { queue, settings });
+            return Connection::of_cluster(settings);
         }
         let queue = Box::pin(local::open()).await?;
         settings.blobs = Some(BlobsUrl(local::file_url(&local::path("blobs")?)));
         // This creates the store, which commands that only read expect to exist.
         blobs(&settings)?;
-        Ok(Connection { queue, settings })
+        Ok(Connection::new(queue, settings))
     }
 
     pub(crate) async fn queue(&self) -> Outcome<Queue> {
@@ -83,6 +128,16 @@ pub(crate) fn blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
 pub(crate) fn existing_blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
     let url = settings.blobs.as_ref();
     Ok(url.map(|url| Blobs::open_existing(&url.0)).transpose()?)
+}
+
+/// Returns the blob store of the servers, if they have one.
+pub(crate) async fn served_blobs(
+    queue: &Queue,
+    config: &client::Config,
+) -> Result<Option<Blobs>, Error> {
+    // This reports a wrong address or wrong credentials in the same way as each other command.
+    queue.blob_store().await?;
+    Box::pin(Blobs::of_servers(config)).await
 }
 
 /// Whether elections are decided in a store.

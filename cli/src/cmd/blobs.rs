@@ -1,6 +1,6 @@
 //! `quorate blobs`: the usage, the settings and the cleanup of files.
 
-use crate::connect::{self, Target};
+use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::output::Output;
@@ -81,7 +81,7 @@ impl Blobs {
                 let missing = || {
                     Failure::config("set --blobs (QUORATE_BLOBS) to the blob store of the workers")
                 };
-                let store = connect::existing_blobs(&to.settings)?.ok_or_else(missing)?;
+                let store = to.existing_blobs().await?.ok_or_else(missing)?;
                 let usage = client.blobs(store).collect_blobs(dry_run).await?;
                 output.print(&Cleanup { usage, dry_run })
             }

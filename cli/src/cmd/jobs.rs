@@ -1,7 +1,7 @@
 //! `quorate jobs`: jobs and their outcomes.
 
 use super::outputs::Outputs;
-use crate::connect::{Connection, Target};
+use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::parse;
@@ -88,15 +88,15 @@ impl Jobs {
         if matches!(self.command, Command::Watch { .. } | Command::Events { .. }) {
             self.target.check_watchable()?;
         }
-        let Connection { queue, settings } = self.target.connect().await?;
-        let client = &queue;
+        let to = self.target.connect().await?;
+        let client = &to.queue;
         let jobs = match &self.command {
             Command::Get(args)
             | Command::Cancel(args)
             | Command::Retry(args)
             | Command::Skip(args) => &args.jobs,
             Command::Outputs(outputs) => {
-                return outputs.run(client, &settings, output).await;
+                return outputs.run(&to, output).await;
             }
             Command::Watch { job } => {
                 // `watch_job` retries during an outage, so this request comes first to report a wrong address.

@@ -1,6 +1,6 @@
 //! `quorate jobs outputs`: copies the files and results of jobs to a directory.
 
-use crate::connect;
+use crate::connect::Connection;
 use crate::download;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
@@ -8,7 +8,6 @@ use crate::pipeline::copy::write_missing;
 use crate::table::Table;
 use bytes::Bytes;
 use clap::Args;
-use quorate_core::runtime::Settings;
 use quorate_core::text::count;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{BatchId, Blob, JobId, State};
@@ -81,13 +80,14 @@ impl Source {
 
 impl Outputs {
     /// Copies the outputs of all jobs, and then fails if one of the jobs is not completed.
-    pub(super) async fn run(&self, queue: &Queue, settings: &Settings, output: Output) -> Outcome {
-        let jobs = self.of.outputs(queue).await?;
+    pub(super) async fn run(&self, to: &Connection, output: Output) -> Outcome {
+        let jobs = self.of.outputs(&to.queue).await?;
         let missing = jobs.iter().filter(|job| job.state != State::Completed);
         let missing: Vec<String> = missing
             .map(|job| format!("{} is {}", job.job, job.state))
             .collect();
-        let store = connect::existing_blobs(settings)?;
+        let has_files = jobs.iter().any(|job| !job.files.is_empty());
+        let store = to.blobs_to_fetch(has_files).await?;
         download::create_dir(&self.to)?;
         let mut expanded = Vec::new();
         for job in &jobs {

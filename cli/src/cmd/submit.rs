@@ -137,14 +137,14 @@ impl Submit {
         let jobs = self.jobs()?;
         let items = self.source()?.items().map_err(Failure::usage)?;
         let settings = connect::settings(&self.client)?;
-        let blobs = match self.glob.is_empty() {
-            true => None,
-            false => connect::blobs(&settings)?,
-        };
         block_on(async {
-            let client = connect::queue_of(&settings)?;
+            let to = connect::Connection::of_cluster(settings)?;
+            let blobs = match self.glob.is_empty() {
+                true => None,
+                false => to.blobs().await?,
+            };
             let chunks = Chunks::new(items, ChunkLimits::default());
-            self.submit(&client, blobs.as_ref(), chunks, &jobs, output)
+            self.submit(&to.queue, blobs.as_ref(), chunks, &jobs, output)
                 .await
         })
     }

@@ -14,8 +14,8 @@ use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::retry::Backoff;
 use quorate_core::runtime::settings::WorkFlags;
-use quorate_core::runtime::{Shutdown, telemetry};
-use quorate_work_queue::{Blobs, Kind};
+use quorate_core::runtime::{Settings, Shutdown, telemetry};
+use quorate_work_queue::{Blobs, Kind, Queue};
 use std::time::Duration;
 
 /// Watch a directory or a prefix of a bucket, and start a run of a pipeline for each file that no longer changes
@@ -66,8 +66,7 @@ impl WatchDir {
         let settings = connect::settings(&self.flags)?;
         telemetry::init(&settings, Destination::Stderr, "quorate-watch-dir")?;
         let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);
-        let store = require_store(connect::blobs(&settings)?)?;
-        let queue = connect::queue_of(&settings)?.blobs(store.clone());
+        let (own, queue) = (connect::blobs(&settings)?, connect::queue_of(&settings)?);
         let url = match std::path::absolute(&self.dir) {
             Ok(path) if !self.dir.contains("://") => local::file_url(&path),
             _ => self.dir.clone(),
@@ -80,6 +79,11 @@ impl WatchDir {
         let watched = Blobs::open_existing(&url)
             .map_err(|error| Failure::config(format!("cannot watch {shown}: {error}")))?;
         let status = Readiness::new().serve("watch-dir", &settings, shutdown);
+        let store = match own {
+            Some(store) => store,
+            None => Box::pin(wait_for_store(&queue, &settings)).await?,
+        };
+        let queue = queue.blobs(store.clone());
         let definition = definition.with_files(false).await?;
         let mut backoff = Backoff::default();
         while let Err(error) = definition.apply(&queue, Some(&store)).await {
@@ -104,5 +108,20 @@ impl WatchDir {
         };
         watcher.run().await;
         Ok(())
+    }
+}
+
+/// Returns the blob store of the servers, which may start later than the watcher.
+async fn wait_for_store(queue: &Queue, settings: &Settings) -> Outcome<Blobs> {
+    let (config, mut backoff) = (settings.cluster()?, Backoff::default());
+    loop {
+        let error = match connect::served_blobs(queue, &config).await {
+            Ok(store) => return require_store(store),
+            Err(error) => error,
+        };
+        if error.outcome == Kind::Rejected {
+            return Err(Failure::config(error.detail));
+        }
+        tokio::time::sleep(backoff.failed(&error, "cannot find the blob store")).await;
     }
 }

@@ -1,7 +1,7 @@
 //! `quorate pipeline clean`: frees the space of the cache and of the final runs.
 
 use super::definition::Definition;
-use crate::connect::{self, Connection, Target};
+use crate::connect::{Connection, Target};
 use crate::download::warn;
 use crate::errors::{Failure, Outcome};
 use crate::local;
@@ -60,7 +60,7 @@ impl Clean {
 
 /// Runs a cleanup, which starts the keep time. Without a store or the role for it, that is left to the servers.
 async fn collect(to: &Connection) -> Outcome<Option<BlobUsage>> {
-    let Some(store) = connect::existing_blobs(&to.settings)? else {
+    let Some(store) = to.existing_blobs().await? else {
         return Ok(None);
     };
     match to.queue.clone().blobs(store).collect_blobs(false).await {

@@ -4,7 +4,7 @@
 use super::copy_warnings;
 use super::directory::{Directory, RunResults};
 use super::origin::common_dir;
-use crate::connect::{self, Connection};
+use crate::connect::Connection;
 use crate::download::{self, Content};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
@@ -158,7 +158,8 @@ async fn read_results(to: &Connection, run: &Run) -> Outcome<RunResults> {
         .await?
         .spec;
     let items: Vec<ItemView> = run.results().try_collect().await?;
-    let (store, mut files) = (connect::existing_blobs(&to.settings)?, Vec::new());
+    let has_files = items.iter().any(|it| !it.item.inputs.is_empty());
+    let (store, mut files) = (to.blobs_to_fetch(has_files).await?, Vec::new());
     for ItemView { item, .. } in &items {
         files.push(download::expand(&item.inputs, download::require_store(store.as_ref())).await?);
     }

@@ -2,7 +2,7 @@
 
 use super::declared;
 use super::memo::Memo;
-use crate::connect::{self, Connection};
+use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use quorate_core::files;
 use quorate_work_queue::machine::CacheKey;
@@ -64,8 +64,10 @@ impl Definition {
 
     /// Calls [`Self::apply`] with the blob store of a connection.
     pub(crate) async fn apply_to(&self, to: &Connection) -> Outcome<PipelineView> {
-        let store = self.has_files().then(|| connect::blobs(&to.settings));
-        let store = store.transpose()?.flatten();
+        let store = match self.has_files() {
+            true => to.blobs().await?,
+            false => None,
+        };
         Ok(Box::pin(self.apply(&to.queue, store.as_ref())).await?)
     }
 

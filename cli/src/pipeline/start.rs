@@ -15,7 +15,7 @@ use super::resume::{self, Resume};
 use super::stale;
 use super::watch::{Mode, WatchOptions};
 use super::workers::{LocalOptions, Workers};
-use crate::connect::{self, Connection, Target};
+use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::submit::files::require_store;
@@ -194,7 +194,10 @@ impl Checked<'_> {
     /// Returns whether the command has completed an earlier run on a cluster, which a second run can check without repeating valid work.
     async fn run_once(&mut self, mut content: Content) -> Outcome<bool> {
         let (to, store) = self.connect(!content.files.is_empty()).await?;
-        let store = store.or_else(|| readable_store(&to));
+        let store = match store {
+            None => readable_store(&to).await,
+            store => store,
+        };
         let (queue, store, is_local) = (&to.queue, store.as_ref(), self.target.local);
         let mut memo = Memo::load(is_local);
         self.definition.hash_files(&mut memo).await?;
@@ -265,7 +268,8 @@ impl Checked<'_> {
         let (is_local, mut queue) = (self.target.local, None);
         if !is_local || local::path("log")?.is_dir() {
             let to = self.target.connect().await?;
-            queue = Some(match readable_store(&to) {
+            let store = readable_store(&to).await;
+            queue = Some(match store {
                 Some(store) => to.queue.blobs(store),
                 None => to.queue,
             });
@@ -302,7 +306,7 @@ impl Checked<'_> {
         if !has_files {
             return Ok((to, None));
         }
-        let store = require_store(connect::blobs(&to.settings)?).map_err(|failure| {
+        let store = require_store(to.blobs().await?).map_err(|failure| {
             Failure::config(format!("{failure}. With --local, a run needs no store"))
         })?;
         Ok((to, Some(store)))
@@ -341,7 +345,10 @@ impl Checked<'_> {
                     .follow(&to.queue, (run, view), mode, output, when_stuck),
             );
         let waiting = Box::pin(async {
-            let store = paths.and_then(|_| readable_store(to));
+            let store = match paths {
+                Some(_) => readable_store(to).await,
+                None => None,
+            };
             let ((), held) = tokio::select! {
                 ended = futures::future::try_join(feeding, watching) => ended?,
                 failure = Box::pin(until_lost(&to.queue, store, run)) => return Err(failure),
@@ -365,6 +372,6 @@ impl Checked<'_> {
 }
 
 /// Returns the blob store if this client can open it. A run without input files does not depend on that.
-fn readable_store(to: &Connection) -> Option<Blobs> {
-    connect::existing_blobs(&to.settings).ok().flatten()
+async fn readable_store(to: &Connection) -> Option<Blobs> {
+    to.existing_blobs().await.ok().flatten()
 }

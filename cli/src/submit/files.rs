@@ -36,7 +36,7 @@ pub(crate) fn require_store<T>(store: Option<T>) -> Outcome<T> {
     store.ok_or_else(|| {
         Failure::config(
             "workers fetch files from a blob store: set --blobs (QUORATE_BLOBS) to s3://BUCKET/PREFIX, or to file:///DIR, a \
-             directory that workers share; files in it are not copied",
+             directory that workers share; files in it are not copied. Or set it on the servers, which then pass the files on",
         )
     })
 }

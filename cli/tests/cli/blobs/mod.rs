@@ -6,6 +6,7 @@ mod cleanup;
 mod credentials;
 mod responses;
 mod s3;
+mod served;
 mod stand_ins;
 
 use crate::support::{Dev, TIMEOUT, poll, quorate, send};
