@@ -232,11 +232,14 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
                  Otherwise",
                 old.raft_id
             ),
-            format!("quorate cluster replace {} {address}", old.raft_id),
+            format!(
+                "`quorate cluster replace {} {address}`, which needs a leader; {LOST_MAJORITY}",
+                old.raft_id
+            ),
         ),
         None => (
             format!("this node is not a member of cluster {cluster}. To admit it,"),
-            format!("quorate cluster add {address}"),
+            format!("`quorate cluster add {address}`"),
         ),
     };
     let is_automatic = config
@@ -251,13 +254,10 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
                  healthy majority; {LOST_MAJORITY}"
             ),
         ),
-        Some(_) => BootstrapRound::NotAdmitted(
-            cluster,
-            format!("{problem} run `{command}`, which needs a leader; {LOST_MAJORITY}"),
-        ),
-        None => BootstrapRound::Refused(format!(
-            "{problem} start it with {JOIN}, and run `{command}`, which needs a leader; {LOST_MAJORITY}"
-        )),
+        Some(_) => BootstrapRound::NotAdmitted(cluster, format!("{problem} run {command}")),
+        None => {
+            BootstrapRound::Refused(format!("{problem} start it with {JOIN}, and run {command}"))
+        }
     }
 }
 
@@ -357,7 +357,7 @@ mod tests {
             let joining = config(me.me.raft_id).joining();
             let round = super::evaluate(&me, &joining, &answers([formed(1)]), ClusterId(8));
             assert!(
-                matches!(&round, BootstrapRound::NotAdmitted(CLUSTER, why) if why.contains(command) && why.ends_with(LOST_MAJORITY)),
+                matches!(&round, BootstrapRound::NotAdmitted(CLUSTER, why) if why.contains(command) && why.ends_with(LOST_MAJORITY) == command.contains("replace")),
                 "{round:?}"
             );
         }

@@ -44,7 +44,7 @@ impl Check {
             let problems = match cluster.describe_once(REQUEST_TIMEOUT).await {
                 Ok(state) => problems(&state),
                 // Without a majority, no pod is ready, so the Service has no endpoint.
-                Err(error) if error.code == Code::NoQuorum => {
+                Err(error) if matches!(error.code, Code::NoQuorum | Code::DeadlineExceeded) => {
                     vec![error.detail, LOST_MAJORITY.to_owned()]
                 }
                 Err(error) => vec![error.detail],
