@@ -39,6 +39,14 @@ impl BearerToken {
         Ok(Self(Arc::new(header)))
     }
 
+    /// Returns a token that is in no file. `header` is the value of `Authorization`.
+    #[cfg(feature = "server")]
+    pub(crate) fn fixed(header: HeaderValue) -> Self {
+        let load = move || Ok::<_, std::convert::Infallible>(header.clone());
+        let Ok(header) = Reloaded::open(Vec::new(), load);
+        Self(Arc::new(header))
+    }
+
     /// Returns the value of the header `Authorization`.
     pub fn authorization(&self) -> HeaderValue {
         HeaderValue::clone(&self.0.get())

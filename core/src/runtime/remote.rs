@@ -20,13 +20,20 @@ impl Settings {
     /// Returns how to connect to the cluster in the settings.
     ///
     /// # Errors
-    /// The token file cannot be used.
+    /// The token file cannot be used, or the servers are a release to which no tunnel is open.
     #[cfg(feature = "client")]
     pub fn cluster(&self) -> Result<crate::client::Config, Failure> {
+        if let Some(release) = self.release() {
+            return Err(Failure::config(format!(
+                "servers: {release} {}; use the address of the Service, https://host:port",
+                crate::client::NEEDS_TUNNEL
+            )));
+        }
         Ok(crate::client::Config {
             servers: self.servers.0.clone(),
             token: self.servers_token()?,
             tls: self.servers_tls(),
+            tunnel: self.tunnel.as_ref().map(|it| it.release.to_string()),
         })
     }
 
@@ -35,6 +42,9 @@ impl Settings {
     /// # Errors
     /// The file cannot be read or contains no valid token.
     pub fn servers_token(&self) -> Result<Option<BearerToken>, Failure> {
+        if let Some(header) = self.tunnel.as_ref().and_then(|it| it.authorization.clone()) {
+            return Ok(Some(BearerToken::fixed(header)));
+        }
         let token = self.servers_token_file.as_deref().map(BearerToken::open);
         token
             .transpose()

@@ -17,6 +17,8 @@ use tokio_util::either::Either;
 
 /// The limit on the time to connect to a server.
 const CONNECT_MAX: Duration = Duration::from_millis(1_000);
+/// The same limit for a tunnel, which adds round trips to a distant API server.
+const TUNNEL_CONNECT_MAX: Duration = Duration::from_secs(4);
 /// The limit on the age of the result of a DNS lookup. An older address may belong to a server of another cluster.
 const ADDRESS_AGE_MAX: Duration = Duration::from_secs(30);
 
@@ -28,17 +30,25 @@ pub(super) struct ServerConnector {
     tcp: TcpConnector,
     tls: Option<Connector>,
     mismatch: Mismatch,
+    /// The name of the other end, if the server is behind a tunnel.
+    tunnel: Option<String>,
     /// The last failure, and the time until which further attempts get it too.
     failure: Arc<Mutex<Option<(Error, Instant)>>>,
 }
 
 impl ServerConnector {
-    pub(super) fn new(server: Uri, tls: Option<Connector>, mismatch: Mismatch) -> Self {
+    pub(super) fn new(
+        server: Uri,
+        tls: Option<Connector>,
+        mismatch: Mismatch,
+        tunnel: Option<String>,
+    ) -> Self {
         let tcp = TcpConnector::new(server, ADDRESS_AGE_MAX);
         Self {
             tcp,
             tls,
             mismatch,
+            tunnel,
             failure: Arc::default(),
         }
     }
@@ -61,13 +71,19 @@ impl ServerConnector {
         {
             return Err(error.clone());
         }
-        let address = server.authority().map_or("", |it| it.as_str()).to_owned();
-        let error = match tokio::time::timeout(CONNECT_MAX, self.open(&server)).await {
+        let (address, limit) = match &self.tunnel {
+            Some(name) => (name.clone(), TUNNEL_CONNECT_MAX),
+            None => (
+                server.authority().map_or("", |it| it.as_str()).to_owned(),
+                CONNECT_MAX,
+            ),
+        };
+        let error = match tokio::time::timeout(limit, self.open(&server)).await {
             Ok(Ok(stream)) => {
                 return Ok(TokioIo::new(Greeted::new(stream, address, self.mismatch)));
             }
             Ok(Err(error)) => error,
-            Err(_) => io::Error::other(format!("no response within {CONNECT_MAX:?}")),
+            Err(_) => io::Error::other(format!("no response within {limit:?}")),
         };
         let has_mismatch = is_mismatch(&error);
         self.mismatch.set(has_mismatch.then(|| error.to_string()));

@@ -20,6 +20,10 @@ use crate::tls::CertFiles;
 use std::fmt;
 use tonic::{Request, Status};
 
+/// The reason why `kubernetes://` is refused.
+pub(crate) const NEEDS_TUNNEL: &str =
+    "works only for the commands of `quorate` that are clients of the work queue";
+
 /// How to connect to a cluster.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -31,6 +35,8 @@ pub struct Config {
     pub token: Option<BearerToken>,
     /// The certificates for servers whose address begins with `https://`.
     pub tls: Option<CertFiles>,
+    /// If the server is the local end of a tunnel, the name of the other end. Messages use it, and the time limits are longer.
+    pub(crate) tunnel: Option<String>,
 }
 
 impl Config {

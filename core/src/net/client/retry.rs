@@ -3,12 +3,17 @@
 use super::{Servers, StubFactory};
 use crate::error::{Code, Error, Kind};
 use crate::retry::{self, RetryPolicy};
+use crate::service::TIMEOUT_DEFAULT;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout of an attempt that is safe to retry on another server. It is longer than a change of leader takes, and short
 /// enough to move on quickly from a server that hangs.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);
+/// The same limit for a tunnel. It exceeds the time to connect through one.
+const TUNNEL_ATTEMPT_MAX: Duration = Duration::from_secs(5);
+/// The additional time in which a tunnel notices a dead pod and moves to another one. Calls with a short timeout do not get it.
+const TUNNEL_RECOVERY: Duration = Duration::from_secs(20);
 
 impl<A: StubFactory + 'static> Servers<A> {
     /// Calls the current server until the call succeeds, is rejected, or `timeout` expires. `call` receives the time limit of the
@@ -27,10 +32,16 @@ impl<A: StubFactory + 'static> Servers<A> {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        retry::run(timeout, policy, |left| {
+        let (within, attempt_max) = match self.has_tunnel {
+            false => (timeout, ATTEMPT_MAX),
+            true if timeout < TIMEOUT_DEFAULT => (timeout, TUNNEL_ATTEMPT_MAX),
+            true => (timeout.saturating_add(TUNNEL_RECOVERY), TUNNEL_ATTEMPT_MAX),
+        };
+        retry::run(within, policy, |left| {
+let left = left.min(timeout);
             let limit = match policy {
                 RetryPolicy::IfNotExecuted => left,
-                RetryPolicy::Always => left.min(wait.saturating_add(ATTEMPT_MAX)),
+                RetryPolicy::Always => left.min(wait.saturating_add(attempt_max)),
             };
             let (server, stub) = self.current();
             let response = tokio::time::timeout(limit, call(stub, limit));
@@ -114,6 +125,26 @@ mod tests {
             new,
             "other calls on the old one fail too"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_through_a_slow_tunnel_outlasts_the_move_to_another_pod() {
+        let mut config = Config::servers("a:1");
+        config.tunnel = Some("kubernetes://a/b".to_owned());
+        let servers = Arc::new(Servers::<Nothing>::new(&config).unwrap());
+        let moved = tokio::time::Instant::now() + TIMEOUT_DEFAULT;
+        let attempt = |(), _| async move {
+            tokio::time::sleep_until(moved).await;
+            tokio::time::sleep(2 * ATTEMPT_MAX).await;
+            Ok(())
+        };
+        let done = servers.call_with_retry(
+            TIMEOUT_DEFAULT,
+            Duration::ZERO,
+            RetryPolicy::Always,
+            attempt,
+        );
+        done.await.unwrap();
     }
 
     /// Makes a call whose attempts end in this order. Returns its result and the servers of the attempts. The clock is

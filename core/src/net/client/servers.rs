@@ -1,7 +1,7 @@
 //! The servers that a client knows. It uses one of them, and switches to another one after a failure.
 
 use super::connector::ServerConnector;
-use super::{Config, StubFactory};
+use super::{Config, NEEDS_TUNNEL, StubFactory};
 use crate::background;
 use crate::error::{Code, Error, Kind};
 use crate::greeting::{Mismatch, is_mismatch};
@@ -49,6 +49,7 @@ pub struct Servers<A: StubFactory> {
     /// Whether a search for the leader is in progress.
     searching: AtomicBool,
     token: Option<BearerToken>,
+    pub(super) has_tunnel: bool,
 }
 
 #[derive(Debug)]
@@ -84,7 +85,7 @@ impl<A: StubFactory + 'static> Servers<A> {
         let servers = config
             .servers
             .iter()
-            .map(|address| connect::<A>(address, connector.as_ref()))
+            .map(|address| connect::<A>(address, connector.as_ref(), config.tunnel.as_deref()))
             .collect::<Result<_, Error>>()?;
         Ok(Self {
             servers,
@@ -92,6 +93,7 @@ impl<A: StubFactory + 'static> Servers<A> {
             leader: AtomicUsize::new(SERVERS_MAX),
             searching: AtomicBool::new(false),
             token: config.token.clone(),
+            has_tunnel: config.tunnel.is_some(),
         })
     }
 
@@ -280,6 +282,7 @@ impl<A: StubFactory + 'static> Servers<A> {
 fn connect<A: StubFactory>(
     address: &str,
     tls: Option<&Connector>,
+    tunnel: Option<&str>,
 ) -> Result<Server<A::Stub>, Error> {
     let bad = |why: &str| {
         Error::invalid(format!(
@@ -296,6 +299,7 @@ fn connect<A: StubFactory>(
         }
         // The connector adds TLS, so that tonic sees an unencrypted connection.
         Some(("https", rest)) => (format!("http://{rest}"), tls),
+        Some(("kubernetes", _)) => return Err(bad(NEEDS_TUNNEL)),
         Some(_) => return Err(bad("has an unknown scheme")),
     };
     let endpoint = Endpoint::from_shared(uri).map_err(|_| bad("is not a valid address"))?;
@@ -308,9 +312,14 @@ fn connect<A: StubFactory>(
         .initial_stream_window_size(A::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(A::CONNECTION_WINDOW_BYTES);
     let mismatch = Mismatch::default();
-    let connector = ServerConnector::new(endpoint.uri().clone(), tls.cloned(), mismatch.clone());
+    let connector = ServerConnector::new(
+        endpoint.uri().clone(),
+        tls.cloned(),
+        mismatch.clone(),
+        tunnel.map(str::to_owned),
+    );
     Ok(Server {
-        name: address.to_owned(),
+        name: tunnel.unwrap_or(address).to_owned(),
         stub: RwLock::new((new_stub::<A>(&endpoint, &connector), None)),
         endpoint,
         connector,

@@ -29,6 +29,8 @@ pub struct CertFiles {
     /// The certificate authorities that must have signed the certificate of the other side. A listener without them
     /// accepts clients without a certificate.
     pub ca: Option<PathBuf>,
+    /// Further authorities of servers, which are in no file.
+    pub(crate) ca_pem: Option<String>,
 }
 
 impl CertFiles {
@@ -138,6 +140,11 @@ impl CertFiles {
         if let Some(ca) = &self.ca {
             for certificate in certificates(ca)? {
                 roots.add(certificate)?;
+            }
+        }
+        if let Some(pem) = &self.ca_pem {
+            for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+                roots.add(certificate.map_err(TlsError::new)?)?;
             }
         }
         Ok(Arc::new(roots))

@@ -250,6 +250,7 @@ mod tests {
             path
         };
         CertFiles {
+            ca_pem: None,
             own: Some((path("crt", &issued.cert), path("key", &issued.key))),
             ca: Some(path("ca", &authority.issued().cert)),
         }

@@ -12,6 +12,7 @@ mod flags;
 mod load;
 mod table;
 mod tls;
+mod tunnel;
 mod values;
 
 pub use flags::{AdaptFlags, ClientFlags, FlagValues, Flags, RunFlags, ServeFlags, WorkFlags};
@@ -19,6 +20,8 @@ pub use load::Origin;
 #[doc(hidden)]
 pub use load::without_line_end;
 pub use table::{DEFINITIONS, Definition, Fallback, Settings};
+#[doc(hidden)]
+pub use tunnel::{Release, Tunnel};
 pub use values::{
     Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,
     Millis, PeerAddresses, StoreUrl, TraceUrl, Value,

@@ -97,13 +97,14 @@ macro_rules! settings {
             pub pattern: Pattern,
             $($(#[doc = $doc])+ pub $name: $kind,)*
             pub(super) given: Given,
+            pub(crate) tunnel: Option<Box<super::Tunnel>>,
         }
 
         impl Settings {
             /// Parses the values and adds all errors to `problems`.
             pub(super) fn parse(pattern: Pattern, given: Given, problems: &mut Vec<String>) -> Option<Self> {
                 $(let $name: Option<$kind> = load::parse(stringify!($name), &given, problems);)*
-                Some(Self { pattern, $($name: $name?,)* given })
+                Some(Self { pattern, $($name: $name?,)* given, tunnel: None })
             }
         }
     };
@@ -147,7 +148,7 @@ settings! {
     backup_every_ms: u64 { "QUORATE_BACKUP_EVERY_MS" "MS" Fallback::Text("3600000"), SERVE }
     /// number of these backups that are kept
     backup_keep: u32 { "QUORATE_BACKUP_KEEP" "N" Fallback::Text("24"), SERVE }
-    /// API addresses to which sidecars, workers and clients connect
+    /// API addresses to which sidecars, workers and clients connect; for commands of the work queue also kubernetes://NAMESPACE/RELEASE
     servers: Endpoints { "QUORATE_SERVERS" "URLS"
         Fallback::Of(|p| Some(format!("http://127.0.0.1:{}", p.api_port()))), ALL }
     /// postgres://USER@HOST/DATABASE, which has the log of the work queue or decides elections instead of a cluster; for elections also kubernetes or kubernetes://NAMESPACE

@@ -27,7 +27,9 @@ impl Settings {
                 "a certificate needs its private key; set both QUORATE_SERVERS_CERT and QUORATE_SERVERS_KEY, or neither",
             ),
             (
-                self.servers_cert.is_some() && self.servers_ca.is_none(),
+                self.servers_cert.is_some()
+                    && self.servers_ca.is_none()
+                    && self.release().is_none(),
                 "QUORATE_SERVERS_CERT is presented only to verified servers; set QUORATE_SERVERS_CA",
             ),
             (
@@ -50,6 +52,7 @@ impl Settings {
         Some(CertFiles {
             own: self.peer_tls_cert.clone().zip(self.peer_tls_key.clone()),
             ca: Some(self.peer_tls_ca.clone()?),
+            ca_pem: None,
         })
     }
 
@@ -58,14 +61,17 @@ impl Settings {
         Some(CertFiles {
             own: Some((self.tls_cert.clone()?, self.tls_key.clone()?)),
             ca: self.tls_ca.clone(),
+            ca_pem: None,
         })
     }
 
     /// Returns the certificates for connections to servers, if they are set.
     pub fn servers_tls(&self) -> Option<CertFiles> {
-        Some(CertFiles {
+        let ca_pem = self.tunnel.as_ref().and_then(|it| it.ca.clone());
+        (self.servers_ca.is_some() || ca_pem.is_some()).then(|| CertFiles {
             own: self.servers_cert.clone().zip(self.servers_key.clone()),
-            ca: Some(self.servers_ca.clone()?),
+            ca: self.servers_ca.clone(),
+            ca_pem,
         })
     }
 }

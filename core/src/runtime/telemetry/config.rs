@@ -97,6 +97,7 @@ impl Config {
                 .map(|(name, list)| headers(variables, &name, &list))
                 .unwrap_or_default(),
             tls: CertFiles {
+                ca_pem: None,
                 own: certificate.zip(key),
                 ca: path("CERTIFICATE"),
             },

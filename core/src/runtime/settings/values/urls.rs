@@ -1,10 +1,12 @@
 //! URLs. Only that of a store may contain a credential, and credentials are never displayed.
 
 use super::{Address, Value};
+use crate::runtime::settings::Release;
 use crate::text::list_items;
 use std::path::PathBuf;
 
 /// Server addresses of the form `http://host:port` or `https://host:port`, separated by commas. `http://` can be omitted.
+/// The command line also accepts a single `kubernetes://NAMESPACE/RELEASE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoints(pub Vec<String>);
 
@@ -16,6 +18,10 @@ impl Value for Endpoints {
                 "{:?} contains a credential; set QUORATE_SERVERS_TOKEN_FILE to a file with the token",
                 redact(text)
             ));
+        }
+        if text.contains(Release::SCHEME) {
+            let release = Release::parse(text).ok_or_else(|| format!("{text:?} is not kubernetes://NAMESPACE/RELEASE; write both names with lowercase letters, digits and dashes, and no other server"))?;
+            return Ok(Self(vec![release.to_string()]));
         }
         let mut all = Vec::new();
         for item in list_items(text) {
@@ -46,7 +52,11 @@ impl JoinAddresses {
 
 impl Value for JoinAddresses {
     fn parse(text: &str) -> Result<Self, String> {
-        Endpoints::parse(text).map(|_| Self(text.to_owned()))
+        // A replica cannot join through a tunnel.
+        for url in Endpoints::parse(text)?.0 {
+            endpoint(&url, "http")?;
+        }
+        Ok(Self(text.to_owned()))
     }
     fn show(text: &str) -> String {
         Endpoints::show(text)
