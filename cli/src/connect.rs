@@ -1,7 +1,7 @@
 //! Connects commands to the cluster that the settings name.
 
 use crate::errors::{Failure, Outcome};
-use crate::local;
+use crate::{local, tunnel};
 use clap::Args;
 use quorate_core::Error;
 use quorate_core::client::{self, Cluster};
@@ -77,9 +77,9 @@ impl Connection {
 
 impl Target {
     pub(crate) async fn connect(&self) -> Outcome<Connection> {
-        let mut settings = settings(&self.client)?;
+        let mut settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
         if !self.local {
-            return Connection::of_cluster(settings);
+            return Connection::of_cluster(tunnel::resolve(settings)?);
         }
         let queue = Box::pin(local::open()).await?;
         settings.blobs = Some(BlobsUrl(local::file_url(&local::path("blobs")?)));
@@ -105,7 +105,7 @@ impl Target {
 
 /// Loads the settings, with the defaults of the work queue.
 pub(crate) fn settings<const ROLES: u8>(flags: &Flags<ROLES>) -> Outcome<Settings> {
-    Ok(Settings::load(Pattern::WorkQueue, &flags.values)?)
+    tunnel::resolve(Settings::load(Pattern::WorkQueue, &flags.values)?)
 }
 
 /// Returns a client of the work queue. It connects with the first request.

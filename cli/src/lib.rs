@@ -25,6 +25,7 @@ mod runtime;
 mod source;
 mod submit;
 mod table;
+mod tunnel;
 mod view;
 
 use clap::Parser;
@@ -65,7 +66,9 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {
-                let message = text::printable(&failure.message);
+                let mut message = tunnel::shown(&failure.message);
+                message.extend(pipeline::watch::release::advice(&failure.message));
+                let message = text::printable(&message);
                 Destination::Stderr.line(format_args!("quorate: {message}"));
             }
             failure.exit.into()

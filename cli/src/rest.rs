@@ -1,6 +1,7 @@
 //! Sends REST requests, for the routes that the Rust clients do not cover.
 
 use crate::errors::{Exit, Failure, Outcome};
+use crate::tunnel;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
@@ -16,6 +17,8 @@ use std::time::Duration;
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 /// The time limit of a request. It is only a safeguard, because the server has its own, shorter limit.
 const TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How often a query through a tunnel is repeated, which may be moving to another pod.
+const TUNNEL_RETRIES: u32 = 3;
 
 /// Sends a request with the credentials of the settings, and returns the response whatever its status.
 pub(crate) async fn send(
@@ -26,8 +29,9 @@ pub(crate) async fn send(
     body: Bytes,
 ) -> Outcome<Reply> {
     let wrong = |error: &dyn std::fmt::Display| Failure::config(format!("servers: {error}"));
+    let token = settings.cluster()?.token;
     let url = LeafUrl::parse(server).map_err(|error| wrong(&error))?;
-    if let Some(token) = settings.servers_token()? {
+    if let Some(token) = token {
         headers.insert(AUTHORIZATION, token.authorization());
     }
     let target = format!("{}{path}", url.base()).parse();
@@ -54,8 +58,14 @@ pub(crate) async fn send(
 
 /// Returns the JSON at a path.
 pub(crate) async fn get(settings: &Settings, server: &str, path: &str) -> Outcome<Value> {
-    let request = (Method::GET, path);
-    let reply = send(settings, server, request, HeaderMap::new(), Bytes::new()).await?;
+    let mut retries = tunnel::kubectl().map_or(0, |_| TUNNEL_RETRIES);
+    let reply = loop {
+        let request = (Method::GET, path);
+        match send(settings, server, request, HeaderMap::new(), Bytes::new()).await {
+            Err(failure) if failure.exit == Exit::Unavailable && retries > 0 => retries -= 1,
+            reply => break reply?,
+        }
+    };
     match serde_json::from_slice(&reply.body) {
         Ok(json) if reply.status.is_success() => Ok(json),
         _ => Err(problem(&reply).into()),

@@ -8,6 +8,7 @@ use crate::connect;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
 use crate::runtime::block_on;
+use crate::tunnel;
 use crate::view::{ClusterDocument, DiskRow, LevelDocument, NodeRow};
 use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
@@ -91,7 +92,8 @@ async fn status(args: Status, output: Output) -> Outcome {
     let config = connect::settings(&args.client)?.cluster()?;
     let responses = connect::describe_each(&config, args.timeout).await;
     let responses = responses.into_iter().map(|it| it.map(|(_, state)| state));
-    let responses = Vec::from_iter(config.servers.iter().cloned().zip(responses));
+    let servers = config.servers.iter().map(|it| tunnel::shown(it));
+    let responses = Vec::from_iter(servers.zip(responses));
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
     let is_rejected = errors.any(|error| error.code == Code::Unauthenticated);
     let clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());

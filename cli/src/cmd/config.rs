@@ -1,11 +1,11 @@
 //! `quorate config`: the current settings, the documentation of all settings, and the roles of clients.
 
-use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::rest;
 use crate::runtime::block_on;
 use crate::table::Table;
+use crate::tunnel;
 use crate::view::or_dash;
 use clap::{Args, Subcommand};
 use quorate_core::access::{Role, Scope};
@@ -81,7 +81,7 @@ impl Config {
     pub(crate) fn run(self, output: Output) -> Outcome {
         match self.command {
             Command::Show(show) => {
-                let settings = connect::settings(&show.flags)?;
+                let settings = Settings::load(Pattern::WorkQueue, &show.flags.values)?;
                 output.print(&CurrentSettings::new(&settings, show.origin))
             }
             Command::Docs(Docs {}) => output.print(&SettingDocs::new()),
@@ -107,7 +107,7 @@ fn hashes(file: &Path) -> Outcome<Vec<String>> {
 
 impl Roles {
     fn run(self, output: Output) -> Outcome {
-        let settings = connect::settings(&self.client)?;
+        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
         let Some(path) = self.roles_file.as_ref().or(settings.roles_file.as_ref()) else {
             return Err(Failure::config(
                 "there is no roles file, so every token may do everything; name one with --roles-file or QUORATE_ROLES_FILE",
@@ -115,6 +115,7 @@ impl Roles {
         };
         let roles = roles::Roles::read(path)?;
         if self.check_names {
+            let settings = tunnel::resolve(settings.clone())?;
             block_on(check_names(&roles, path, &settings))?;
         }
         let client_of = |(hash, number): (String, u32)| {

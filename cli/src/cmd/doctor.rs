@@ -6,6 +6,7 @@ use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::rest;
 use crate::table::Table;
+use crate::tunnel;
 use crate::view::{QUOTA_PROBLEM, QUOTA_REMEDY};
 use clap::Args;
 use futures::future::join_all;
@@ -13,8 +14,8 @@ use quorate_core::client;
 use quorate_core::error::{Code, Error};
 use quorate_core::node::HostSettings;
 use quorate_core::node::backup::BucketLocation;
-use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
+use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
 use quorate_leader_election::server::store_of;
 use quorate_leader_election::service::ElectionService as _;
@@ -26,6 +27,8 @@ use tokio::net::TcpStream;
 
 /// The limit on the response time of a server or a peer.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// The same limit for a server behind a tunnel.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The subject of the findings about the settings and the host of this process.
 const HERE: &str = "this host";
@@ -52,9 +55,16 @@ impl Doctor {
     pub(crate) async fn run(self, output: Output) -> Outcome {
         let mut report = Report::default();
         report.examined.push(HERE.to_owned());
-        match connect::settings(&self.flags) {
-            Ok(settings) => examine(&settings, &mut report).await,
+        match Settings::load(Pattern::WorkQueue, &self.flags.values) {
+            Ok(settings) => Box::pin(examine(&settings, &mut report)).await,
             Err(failure) => wrong_settings(&failure.message, &mut report),
+        }
+        let findings = report
+            .findings
+            .iter_mut()
+            .flat_map(|it| [&mut it.subject, &mut it.problem]);
+        for text in findings.chain(&mut report.examined) {
+            *text = tunnel::shown(text);
         }
         output.print(&report)?;
         match report.findings.len() {
@@ -62,6 +72,10 @@ impl Doctor {
             _ => Err(Failure::silent(Exit::Refused)),
         }
     }
+}
+
+fn server_timeout() -> Duration {
+    tunnel::kubectl().map_or(TIMEOUT, |_| TUNNEL_TIMEOUT)
 }
 
 fn wrong_settings(problem: &str, report: &mut Report) {
@@ -105,6 +119,13 @@ async fn examine(settings: &Settings, report: &mut Report) {
             .show()
             .any(|(row, _, origin)| row.name == "servers" && *origin != Origin::Default)
     {
+        let settings = &match tunnel::resolve(settings.clone()) {
+            Ok(settings) => settings,
+            Err(failure) => {
+                let remedy = "correct `QUORATE_SERVERS`, the release, or the access of kubectl";
+                return report.add("servers", HERE, &failure.message, remedy);
+            }
+        };
         match settings.cluster() {
             Ok(config) => {
                 let hints = config.servers.iter().map(|server| hints(settings, server));
@@ -200,7 +221,8 @@ async fn examine_peers(settings: &Settings, report: &mut Report) {
 
 /// Returns the hints of a server.
 async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
-    let page = tokio::time::timeout(TIMEOUT, rest::get(settings, server, "/v1/hints")).await;
+    let page =
+        tokio::time::timeout(server_timeout(), rest::get(settings, server, "/v1/hints")).await;
     let page = page.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))??;
     let hints = serde_json::from_value(page["items"].clone());
     hints.map_err(|error| Failure::refused(format!("unexpected response: {error}")))
@@ -214,7 +236,7 @@ async fn examine_servers(
     report: &mut Report,
 ) {
     let mut clusters = BTreeMap::new();
-    let responses = connect::describe_each(config, TIMEOUT).await;
+    let responses = connect::describe_each(config, server_timeout()).await;
     let responses = responses.into_iter().zip(hints);
     for (server, (response, hints)) in config.servers.iter().zip(responses) {
         report.examined.push(server.clone());
@@ -285,7 +307,11 @@ async fn examine_servers(
 
 /// Whether the files of a cluster have reached their quota. A cluster of leader election has none, and rejects the request.
 async fn is_quota_reached(settings: &Settings, server: &str) -> bool {
-    let store = tokio::time::timeout(TIMEOUT, rest::get(settings, server, "/v1/blob-store")).await;
+    let store = tokio::time::timeout(
+        server_timeout(),
+        rest::get(settings, server, "/v1/blob-store"),
+    )
+    .await;
     matches!(store, Ok(Ok(store)) if store["full"] == true)
 }
 

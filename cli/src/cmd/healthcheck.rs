@@ -1,11 +1,10 @@
 //! `quorate healthcheck`: a probe for images without a shell.
 
-use crate::connect;
 use crate::errors::Outcome;
 use crate::output::Output;
 use clap::{Args, ValueEnum};
-use quorate_core::runtime::healthcheck;
 use quorate_core::runtime::settings::ServeFlags;
+use quorate_core::runtime::{Pattern, Settings, healthcheck};
 use std::time::Duration;
 
 /// Check whether the container on this host is ready; exits 0 or 69
@@ -37,7 +36,7 @@ enum Probe {
 
 impl Healthcheck {
     pub(crate) fn run(self, output: Output) -> Outcome {
-        let settings = connect::settings(&self.flags)?;
+        let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
         let path = match self.probe {
             Probe::Ready => "/readyz",
             Probe::Live => "/livez",

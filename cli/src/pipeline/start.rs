@@ -13,7 +13,7 @@ use super::lost::until_lost;
 use super::memo::Memo;
 use super::resume::{self, Resume};
 use super::stale;
-use super::watch::{Mode, WatchOptions};
+use super::watch::{Mode, WatchOptions, release};
 use super::workers::{LocalOptions, Workers};
 use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
@@ -164,6 +164,11 @@ impl Checked<'_> {
         let (to, store) = self
             .connect(inputs.iter().any(|it| it.file.is_some()))
             .await?;
+        Box::pin(release::warn_of_differences(
+            &self.args.pipeline,
+            &self.definition,
+        ))
+        .await;
         let (fingerprint, env) = (input::fingerprint(&inputs, items)?, self.keyed_env());
         let input = (args.key.as_deref(), fingerprint);
         let opening = args
@@ -201,6 +206,11 @@ impl Checked<'_> {
         let (queue, store, is_local) = (&to.queue, store.as_ref(), self.target.local);
         let mut memo = Memo::load(is_local);
         self.definition.hash_files(&mut memo).await?;
+        Box::pin(release::warn_of_differences(
+            &self.args.pipeline,
+            &self.definition,
+        ))
+        .await;
         content.hash(&mut memo).await?;
 
         let (args, definition) = (&self.args, &self.definition);

@@ -1,16 +1,21 @@
 //! Shows all stages of a run on one screen.
 
+mod lack;
+pub(crate) mod release;
+
 use super::origin::input_of;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
 use crate::progress::{DEAD_MAX, Progress, Snapshot, watch};
 use crate::view::{RunReport, details, log_line, run_line, stage_table};
 use clap::Args;
+use lack::{Lack, Reports};
 use quorate_core::text::on_one_line;
 use quorate_work_queue::{
-    AttemptOutcome, JobFilter, JobId, JobView, Queue, Run, RunId, RunState, RunView, StageInfo,
-    StageView, State,
+    AttemptOutcome, JobFilter, JobId, JobView, Name, Queue, Run, RunId, RunState, RunView,
+    StageInfo, StageView, State,
 };
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
@@ -77,6 +82,7 @@ impl WatchOptions {
         let is_local = mode == Mode::Local;
         let (mut log, mut notice, mut holder) = (Log::default(), String::new(), None);
         let (mut described, mut stuck_at) = (Vec::<JobId>::new(), None::<u64>);
+        let mut reports = Reports::default();
         let get = async |previous: Option<&RunReport>| {
             if previous.is_some() {
                 // The next request reports any error.
@@ -87,6 +93,7 @@ impl WatchOptions {
             if !output.interactive() && !output.streams() {
                 log.print(view);
             }
+            let shown = notice.clone();
             let dead = Vec::from_iter(report.dead.iter().take(DEAD_MAX));
             if !described.iter().eq(dead.iter().map(|job| &job.id)) {
                 // Only new dead jobs are described, because the earlier text stays on the screen.
@@ -109,7 +116,12 @@ impl WatchOptions {
                 notice = text;
             }
             holder = described.first().copied().filter(|_| gives_up);
-            let waiting = waiting(queue, view).await;
+            let (waiting, lacks) = waiting(queue, view).await;
+            let lines = Box::pin(reports.next(queue, view, mode, &lacks)).await;
+            if !lines.is_empty() && notice == shown {
+                notice.clear();
+            }
+            notice += &lines;
             let stages = stage_table(view).to_text(false, terminal_width(std::io::stderr()));
             let screen = format!("{}\n\n{stages}\n{}", run_line(view), waiting.join("\n"));
             Ok(Snapshot {
@@ -159,18 +171,22 @@ impl Log {
     }
 }
 
-/// Returns the reason for each stage that makes no progress.
-async fn waiting(queue: &Queue, view: &RunView) -> Vec<String> {
-    let mut reasons = Vec::new();
+/// Returns the reason for each stage that makes no progress, and the stages among them that lack their workers.
+async fn waiting(queue: &Queue, view: &RunView) -> (Vec<String>, BTreeMap<Name, Lack>) {
+    let (mut reasons, mut lacks) = (Vec::new(), BTreeMap::new());
     for stage in &view.stages {
         let found = [
             idle(queue, stage).await,
             returned(queue, view.id, stage).await,
         ];
+        // A worker that has returned a job pauses, so its reason has precedence.
+        if let Some(lack) = found.iter().rev().flatten().find_map(|it| Lack::of(it)) {
+            lacks.insert(stage.name.clone(), lack);
+        }
         let lines = found.into_iter().flatten();
         reasons.extend(lines.map(|it| on_one_line(&format!("stage {}: {it}", stage.name))));
     }
-    reasons
+    (reasons, lacks)
 }
 
 /// Returns the reason why a stage has ready jobs and runs none, for example because no worker serves it.

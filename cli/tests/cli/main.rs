@@ -23,3 +23,4 @@ mod roles;
 mod source;
 mod support;
 mod telemetry;
+mod tunnel;

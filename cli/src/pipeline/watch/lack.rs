@@ -1,0 +1,109 @@
+//! Reports the stages of a run that lack their workers, with the command that helps.
+
+use super::{Mode, release};
+use crate::tunnel;
+use quorate_work_queue::{Name, Queue, RunView};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// The time for which a stage lacks its workers before this is reported, because they may be starting.
+const REPORT_AFTER: Duration = Duration::from_millis(2_500);
+/// The interval at which the remedy is determined again.
+const REVIEW_EVERY: Duration = Duration::from_secs(15);
+
+/// What keeps the jobs of a stage from running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lack {
+    Workers,
+    Resources,
+    /// The workers return the jobs, because their file has another command.
+    Command,
+}
+
+impl Lack {
+    /// Classifies a reason for waiting. Its rule is not enough, because busy workers have the same rules.
+    pub(super) fn of(reason: &str) -> Option<Self> {
+        let known = [
+            ("no worker has ", Self::Workers),
+            ("no worker provides ", Self::Resources),
+            ("the file of this worker differs", Self::Command),
+        ];
+        let found = known.into_iter().find(|(words, _)| reason.contains(words));
+        found.map(|(_, lack)| lack)
+    }
+}
+
+/// The reports about the stages of one run.
+#[derive(Default)]
+pub(super) struct Reports {
+    due: BTreeMap<Name, Instant>,
+    last: BTreeMap<Name, String>,
+}
+
+impl Reports {
+    /// Returns the lines that are due and new.
+    pub(super) async fn next(
+        &mut self,
+        queue: &Queue,
+        run: &RunView,
+        mode: Mode,
+        lacks: &BTreeMap<Name, Lack>,
+    ) -> String {
+        self.due.retain(|stage, _| lacks.contains_key(stage));
+        let (mut lines, now) = (String::new(), Instant::now());
+        for (stage, &lack) in lacks {
+            let due = self.due.entry(stage.clone()).or_insert(now + REPORT_AFTER);
+            if now < *due {
+                continue;
+            }
+            *due = now + REVIEW_EVERY;
+            if let Some(remedy) = remedy(queue, run, mode, stage, lack).await
+                && self.last.get(stage) != Some(&remedy)
+            {
+                lines += &format!("stage {stage} lacks its workers: {remedy}\n");
+                self.last.insert(stage.clone(), remedy);
+            }
+        }
+        lines
+    }
+}
+
+async fn remedy(
+    queue: &Queue,
+    run: &RunView,
+    mode: Mode,
+    name: &Name,
+    lack: Lack,
+) -> Option<String> {
+    if mode == Mode::Local {
+        let text = "if this host has the resources of the stage, repeat this command with --provides NAME=VALUE";
+        return (lack == Lack::Resources).then(|| text.to_owned());
+    }
+    let pipeline = &run.pipeline;
+    let stored = queue
+        .pipeline(pipeline.as_str(), Some(run.version))
+        .await
+        .ok()?;
+    let stage = stored.spec.stages.iter().find(|it| it.name == *name)?;
+    let has_command = !stage.command.is_empty() || stage.http.is_some();
+    let work = match has_command {
+        true => format!(
+            "quorate pipeline work {} --stage {name}",
+            release::quoted(release::file())
+        ),
+        false => format!("quorate work {} -- COMMAND", stage.queue.as_ref()?),
+    };
+    Some(match (lack, tunnel::kubectl().filter(|_| has_command)) {
+        (Lack::Command, kubectl) => {
+            let command = kubectl.map_or(work, |it| release::upgrade(it, pipeline));
+            format!(
+                "they have another file than this run; if theirs is outdated, replace them with `{command}`"
+            )
+        }
+        (_, Some(kubectl)) => release::remedy(kubectl, pipeline, name).await,
+        (Lack::Workers, None) => format!("start one with `{work}`"),
+        (Lack::Resources, None) => {
+            format!("start one with `{work}`, and name its resources with --provides")
+        }
+    })
+}
