@@ -1,13 +1,13 @@
-"""Checks the Helm chart without a cluster."""
+"""Checks the Helm chart without a cluster. As a program, it also runs the other files test_chart_*.py."""
 
-import json
 import re
+import sys
 import unittest
 
 from leases import MANIFEST
-from support import CHART, ROOT, VERSION, attempt, run
+from rendering import WORKER, render
+from support import CHART, HERE, ROOT, VERSION, run
 
-WORKER = {"name": "w", "image": "example/w:1", "command": ["/w", "a b: {c}"]}
 URL = "postgres://app@db/app"
 
 
@@ -18,11 +18,6 @@ def on_postgres(postgres=None, **queue):
 def kinds(text, name):
     """Returns the kinds of the objects whose names begin with this one."""
     return sorted(re.findall(rf"^kind: (\w+)\nmetadata:\n  name: {name}", text, re.MULTILINE))
-
-
-def render(values, release="quorate"):
-    command = ["helm", "template", release, CHART, "--kube-version=1.34.0", "--values", "-"]
-    return attempt(*command, stdin=json.dumps(values))
 
 
 class ChartTest(unittest.TestCase):
@@ -153,8 +148,8 @@ class ChartTest(unittest.TestCase):
         ]:
             done = render(values)
             self.assertTrue(done.returncode and problem in done.stderr, (values, done.stderr))
-        self.assertIn("at most 30", render({}, "a" * 31).stderr)
+        self.assertIn("at most 30", render({}, release="a" * 31).stderr)
 
 
 if __name__ == "__main__":
-    unittest.main()
+    unittest.main(None, argv=[sys.argv[0], "discover", "-s", str(HERE), "-p", "test_chart*.py", *sys.argv[1:]])

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values.
+# docs/kubernetes.md and docs/kubernetes-clusters.md explain these values.
 
 global:
   # The default of image.registry.
@@ -218,11 +218,13 @@ workers: []
 #     file: …                 # the text, as with --set-file pipelines.films.file=films.toml
 #     scripts:                # the texts of scripts by their paths, relative to the file
 #       bin/encode.sh: …
-#     stages:                 # image, enabled, and the keys of workerDefaults except queue and hasQuorate
+#     stages:                 # image, and the keys of workerDefaults except queue and hasQuorate
 #       encode: { replicas: 4, slots: 2 }
 pipelines: {}
 
 workerDefaults:
+  # With false, the chart creates nothing for this worker or stage.
+  enabled: true
   # The default is the name of the entry.
   queue: ""
   # The jobs that one pod runs at the same time.

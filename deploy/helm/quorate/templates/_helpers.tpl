@@ -36,71 +36,27 @@ certificates: one for each possible member of Raft, or one that all pods share.
 {{- define "quorate.patterns" -}}
 {{- $all := include "quorate.replicated" . | fromJsonArray }}
 {{- if .Values.scatterGather.enabled }}
-{{- $all = append $all (dict "pattern" "scatter-gather" "name" (printf "%s-scatter-gather" .Release.Name) "nodes" 0 "api" 7073) }}
+{{- $all = append $all (dict "pattern" "scatter-gather" "name" (printf "%s-scatter-gather" .Release.Name) "values" .Values.scatterGather "nodes" 0 "api" 7073) }}
 {{- end }}
 {{- toJson $all }}
 {{- end }}
 
-{{/* The entries of `workers` with their defaults, as a list. An entry's own resources replace all default ones. */}}
-{{- define "quorate.workers" -}}
-{{- $all := list }}
-{{- range .Values.workers }}
-{{- if not $.Values.workQueue.enabled }}{{ fail "workers need workQueue.enabled=true" }}{{ end }}
-{{- $worker := deepCopy $.Values.workerDefaults }}
-{{- range $key, $value := . }}{{ $_ := set $worker $key $value }}{{ end }}
-{{- $scaling := deepCopy $.Values.workerDefaults.autoscaling }}
-{{- range $key, $value := .autoscaling }}{{ $_ := set $scaling $key $value }}{{ end }}
-{{- $_ := set $worker "autoscaling" $scaling }}
-{{- $_ = set $worker "queue" ($worker.queue | default .name) }}
-{{- $_ = set $worker "name" (printf "%s-%s" $.Release.Name .name) }}
-{{- if has .name (list "work-queue" "leader-election" "scatter-gather" "fanouts") }}{{ fail (printf "the chart uses the name %s; give the worker another one" .name) }}{{ end }}
-{{- range $all }}{{ if eq .name $worker.name }}{{ fail (printf "two workers have the name %s; give each its own, and the same queue if you wish" .name) }}{{ end }}{{ end }}
-{{- $all = append $all $worker }}
-{{- end }}
-{{- toJson $all }}
-{{- end }}
-
-{{/* Takes (list $ NAME). */}}
-{{- define "quorate.metadata" -}}
-name: {{ index . 1 }}
-namespace: {{ (index . 0).Release.Namespace }}
-labels:
-  app.kubernetes.io/instance: {{ (index . 0).Release.Name | quote }}
-  app.kubernetes.io/part-of: quorate
-{{- end }}
-
-{{/* The labels of a pod. The name contains the release, so selectors need no other label. Takes (list $ NAME). */}}
-{{- define "quorate.podLabels" -}}
-app.kubernetes.io/name: {{ index . 1 }}
-app.kubernetes.io/instance: {{ (index . 0).Release.Name | quote }}
-app.kubernetes.io/part-of: quorate
-{{- end }}
-
-{{/* Takes (list $ REPOSITORY). */}}
-{{- define "quorate.image" -}}
-{{- $root := index . 0 }}{{ $image := $root.Values.image -}}
-image: {{ with $image.registry }}{{ trimSuffix "/" . }}/{{ end }}{{ index . 1 }}:{{ $image.tag | default $root.Chart.AppVersion }}
-imagePullPolicy: {{ $image.pullPolicy }}
-{{- end }}
-
-{{/* The arguments that start the server of a pattern. Takes (list REPOSITORY PATTERN). */}}
-{{- define "quorate.serve" -}}
-args: [serve{{ if eq (base (index . 0)) "quorate" }}, {{ index . 1 }}{{ end }}]
+{{/* A quantity such as 1.5Gi or 500m times a factor, rounded up to an integer. Takes (list TEXT FACTOR). */}}
+{{- define "quorate.quantity" -}}
+{{- $text := index . 0 | toString }}{{ $unit := regexFind "[A-Za-z]*$" $text }}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
+{{- mulf (trimSuffix $unit $text) (get $units $unit) (index . 1) | ceil | int64 }}
 {{- end }}
 
 {{/* The part of a pod that all pods share. Takes (list $ VALUES). */}}
 {{- define "quorate.pod" -}}
-{{- $values := index . 1 }}{{ $user := $values.runAsUser | default 65532 | int64 -}}
+{{- $root := index . 0 }}{{ $values := index . 1 }}{{ $secrets := $root.Values.image.pullSecrets | default list }}
+{{- range ($root.Values.global).imagePullSecrets }}
+{{- if kindIs "map" . }}{{ $secrets = append $secrets .name }}{{ else }}{{ $secrets = append $secrets . }}{{ end }}
+{{- end -}}
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: {{ $user }}
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
-{{- with (index . 0).Values.image.pullSecrets }}
+{{ include "quorate.podSecurity" . }}
+{{- with uniq $secrets }}
 imagePullSecrets:
   {{- range . }}
   - name: {{ quote . }}
@@ -120,22 +76,28 @@ imagePullSecrets:
 restartPolicy: Never
 {{- end }}
 
-{{- define "quorate.restricted" -}}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
-{{- end }}
-
 {{/* A container that runs one command of `quorate`. */}}
 {{- define "quorate.tool" -}}
-{{ include "quorate.image" (list . "quorate/quorate") }}
+{{ include "quorate.image" (list . (include "quorate.toolImage" .)) }}
 terminationMessagePolicy: FallbackToLogsOnError
 resources:
   requests: { cpu: 50m, memory: 32Mi }
   limits: { memory: 256Mi }
-{{ include "quorate.restricted" . }}
+{{ include "quorate.containerSecurity" (list .) }}
+{{- end }}
+
+{{/* The mounts of a server for `roles` and `extraVolumeMounts`, or nothing. Takes its values. */}}
+{{- define "quorate.extraMounts" -}}
+{{- $all := .extraVolumeMounts | default list }}
+{{- if .roles }}{{ $all = append $all (dict "name" "roles" "mountPath" "/run/quorate/roles" "readOnly" true) }}{{ end }}
+{{- with $all }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{/* Their volumes, or nothing. Takes (list NAME VALUES). */}}
+{{- define "quorate.extraVolumes" -}}
+{{- $values := index . 1 }}{{ $all := $values.extraVolumes | default list }}
+{{- if $values.roles }}{{ $all = append $all (dict "name" "roles" "configMap" (dict "name" (printf "%s-roles" (index . 0)))) }}{{ end }}
+{{- with $all }}{{ toYaml . }}{{ end }}
 {{- end }}
 
 {{/* The probes of a server. */}}
@@ -159,15 +121,20 @@ lifecycle:
     sleep: { seconds: 5 }
 {{- end }}
 
+{{/* What follows the name of a Service in other namespaces. A host name in a certificate cannot end with a number. */}}
+{{- define "quorate.shortDomain" -}}
+{{ .Release.Namespace }}{{ if regexMatch "^[0-9]+$" .Release.Namespace }}.svc{{ end }}
+{{- end }}
+
 {{/* The host names of the API of a pattern, as a list. Takes (list $ PATTERN). */}}
 {{- define "quorate.hosts" -}}
 {{- $root := index . 0 }}{{ $it := index . 1 }}{{ $space := $root.Release.Namespace }}
 {{- $hosts := $root.Values.tls.hosts }}{{ $namedPods := ternary 0 (int $it.nodes) (not (empty $it.postgres)) }}
 {{- range compact (list $it.name (ternary (printf "*.%s-peers" $it.name) "" (gt $namedPods 0))) }}
-{{- $hosts = concat $hosts (list . (printf "%s.%s" . $space) (printf "%s.%s.svc" . $space) (printf "%s.%s.svc.%s" . $space $root.Values.clusterDomain)) }}
+{{- $hosts = concat $hosts (list . (printf "%s.%s" . (include "quorate.shortDomain" $root)) (printf "%s.%s.svc" . $space) (printf "%s.%s.svc.%s" . $space $root.Values.clusterDomain)) }}
 {{- end }}
 {{- range until $namedPods }}{{ $hosts = append $hosts (printf "%s-%d.%s-peers" $it.name . $it.name) }}{{ end }}
-{{- toJson (without $hosts (printf "*.%s-peers" $it.name)) }}
+{{- toJson (without (uniq $hosts) (printf "*.%s-peers" $it.name)) }}
 {{- end }}
 
 {{/*
@@ -188,7 +155,7 @@ projected:
   defaultMode: 0440
   sources:
     {{- if eq $kind "peer" }}
-    - secret: { name: {{ $name }}-api-tls, items: [{ key: ca.crt, path: ca.crt }] }
+    {{- include "quorate.authorities" (list (index . 0) $name false) | nindent 4 }}
     {{- $nodes := 0 }}
     {{- range include "quorate.replicated" (index . 0) | fromJsonArray }}{{ if eq .name $name }}{{ $nodes = int .nodes }}{{ end }}{{ end }}
     {{- range until $nodes }}
@@ -201,7 +168,7 @@ projected:
     - secret: { name: {{ $name }}-api-tls }
     {{- else }}
     - secret: { name: {{ $name }}-client, items: [{ key: token, path: token }] }
-    - secret: { name: {{ $name }}-api-tls, items: [{ key: ca.crt, path: ca.crt }], optional: {{ $optional }} }
+    {{- include "quorate.authorities" (list (index . 0) $name $optional) | nindent 4 }}
     {{- end }}
 {{- end }}
 {{- end }}
@@ -226,33 +193,24 @@ projected:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "quorate.metadata" (list $root $name) | nindent 2 }}
-  {{- with merge (dict) $all (index . 4) }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "quorate.metadata" (list $root $name (dict "annotations" (merge (dict) $all (index . 4)))) | nindent 2 }}
 {{- if index . 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  {{- include "quorate.metadata" (list $root $name) | nindent 2 }}
-  {{- with $all }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "quorate.metadata" (list $root $name (dict "annotations" $all)) | nindent 2 }}
 rules: {{- toYaml (index . 2) | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  {{- include "quorate.metadata" (list $root $name) | nindent 2 }}
-  {{- with $all }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "quorate.metadata" (list $root $name (dict "annotations" $all)) | nindent 2 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }} }
 subjects:
   - kind: ServiceAccount
     name: {{ $name }}
-    namespace: {{ $root.Release.Namespace }}
+    namespace: {{ quote $root.Release.Namespace }}
 {{- end }}
 {{- end }}
 
@@ -269,6 +227,17 @@ subjects:
       quorate.dev/client: {{ . }}
 {{- end }}
 
+{{/* The rule that lets a client reach the API of a pattern. Takes the pattern. */}}
+{{- define "quorate.egressToApi" -}}
+- to:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/name: {{ .name }}
+  ports:
+    - { protocol: TCP, port: {{ .api }} }
+{{- end }}
+
+{{/* Takes a list of rules, and adds the one for DNS. */}}
 {{- define "quorate.egress" -}}
 # DNS servers have different names, ports and places, for example on the host of the pod.
 - ports:
@@ -276,7 +245,7 @@ subjects:
     - { protocol: TCP, port: 53 }
     - { protocol: UDP, port: 5353 }
     - { protocol: TCP, port: 5353 }
-{{- with .Values.networkPolicy.egress }}
+{{- with . }}
 {{ toYaml . }}
 {{- end }}
 {{- end }}

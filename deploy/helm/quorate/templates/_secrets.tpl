@@ -13,8 +13,7 @@
 backoffLimit: 2
 template:
   metadata:
-    labels:
-      {{- include "quorate.podLabels" (list $root (printf "%s-secrets" $root.Release.Name)) | nindent 6 }}
+    {{- include "quorate.hookPodMetadata" (list $root (printf "%s-secrets" $root.Release.Name) dict dict) | nindent 4 }}
   spec:
     {{- include "quorate.jobPod" $root | nindent 4 }}
     serviceAccountName: {{ index . 1 }}

@@ -15,6 +15,9 @@ spec:
   {{- toYaml (index . 2) | nindent 2 }}
 {{- end }}
 
+{{- if and (.Values.tls.caBundle).name (ne .Values.tls.source "cert-manager") }}
+{{- fail "tls.caBundle needs tls.source=cert-manager; with another source, append the authorities to ca.crt in the Secrets" }}
+{{- end }}
 {{- if eq .Values.tls.source "cert-manager" }}
 {{- $_ := required "tls.source=cert-manager needs tls.issuerRef.name" .Values.tls.issuerRef.name }}
 {{- range $it := include "quorate.patterns" . | fromJsonArray }}

@@ -10,6 +10,8 @@ spec:
   concurrencyPolicy: Replace
   successfulJobsHistoryLimit: 1
   jobTemplate:
+    metadata:
+      {{- include "quorate.labelsAndAnnotations" (list . list list) | nindent 6 }}
     spec:
       {{- include "quorate.secretsJob" (list . $name) | nindent 6 }}
 {{- include "quorate.account" (list . $name (list (include "quorate.secretsRule" . | fromJson)) dict dict) }}

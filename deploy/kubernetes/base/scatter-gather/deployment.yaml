@@ -19,14 +19,16 @@ spec:
       labels:
         app.kubernetes.io/name: quorate-scatter-gather
         app.kubernetes.io/part-of: quorate
+      annotations:
+        kubectl.kubernetes.io/default-container: scatter-gather
     spec:
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: quorate-scatter-gather
@@ -77,9 +79,10 @@ spec:
               memory: 64Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - name: fanouts
               mountPath: /etc/quorate

@@ -25,11 +25,11 @@ spec:
     spec:
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
       automountServiceAccountToken: false
@@ -39,6 +39,21 @@ spec:
         - name: worker
           image: example/worker
           command: [/quorate]
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              ephemeral-storage: 4Gi
+              memory: 512Mi
+            requests:
+              cpu: 500m
+              ephemeral-storage: 1Gi
+              memory: 128Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           args: ["work","jobs","--slots","2","--work-dir","/work/jobs","--","/worker"]
           envFrom:
             - configMapRef:
@@ -58,20 +73,6 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: ops }
             periodSeconds: 5
-          terminationMessagePolicy: FallbackToLogsOnError
-          resources:
-            limits:
-              ephemeral-storage: 4Gi
-              memory: 512Mi
-            requests:
-              cpu: 500m
-              ephemeral-storage: 1Gi
-              memory: 128Mi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
           volumeMounts:
             - name: work
               mountPath: /work

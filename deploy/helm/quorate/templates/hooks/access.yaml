@@ -8,6 +8,6 @@
 {{- $rules = append $rules (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "resourceNames" $sets "verbs" (list "get")) }}
 {{- end }}
 {{- if $rules }}
-{{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-weight" "0" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $hook := include "quorate.hook" (list "pre-install,pre-upgrade" 0) | fromYaml }}
 {{- include "quorate.account" (list . (printf "%s-hooks" .Release.Name) $rules $hook dict) }}
 {{- end }}

@@ -3,12 +3,11 @@
 apiVersion: v1
 kind: Pod
 metadata:
-  {{- include "quorate.metadata" (list $ (printf "%s-test" .name)) | nindent 2 }}
-    quorate.dev/client: {{ .pattern }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
+  name: {{ .name }}-test
+  namespace: {{ quote $.Release.Namespace }}
+  {{- /* The pod stays after a success, because `helm test --logs` of Helm 3 reads its log only then. */}}
+  {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" "helm.sh/hook-output-log-policy" "hook-failed" }}
+  {{- include "quorate.hookPodMetadata" (list $ (printf "%s-test" .name) (dict "quorate.dev/client" .pattern) $hook) | nindent 2 }}
 spec:
   {{- include "quorate.jobPod" $ | nindent 2 }}
   automountServiceAccountToken: false

@@ -27,7 +27,7 @@ env:
   {{- end }}
 terminationMessagePolicy: FallbackToLogsOnError
 resources: {{- toYaml $it.values.resources | nindent 2 }}
-{{ include "quorate.restricted" $root }}
+{{ include "quorate.containerSecurity" (list $root) }}
 volumeMounts:
   - name: data
     mountPath: /var/lib/quorate
@@ -46,6 +46,7 @@ volumeMounts:
   - name: blobs
     mountPath: /blobs
   {{- end }}
+  {{- with include "quorate.extraMounts" $it.values }}{{ nindent 2 . }}{{ end }}
 {{- end }}
 
 {{- /* The template of the pods of a StatefulSet or a Deployment. Takes (list $ PATTERN). */}}
@@ -54,14 +55,8 @@ volumeMounts:
 {{- include "quorate.checkSameLog" . }}
 {{- with index . 1 -}}
 metadata:
-  labels:
-    {{- include "quorate.podLabels" (list $root .name) | nindent 4 }}
-  annotations:
-    kubectl.kubernetes.io/default-container: {{ .pattern }}
-    quorate.dev/settings: {{ include "quorate.replicaSettings" (list $root .) | sha256sum | quote }}
-    {{- with .values.podAnnotations }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- $annotations := dict "kubectl.kubernetes.io/default-container" .pattern "quorate.dev/settings" (include "quorate.replicaSettings" (list $root .) | sha256sum) }}
+  {{- include "quorate.podMetadata" (list $root .name .values dict $annotations) | nindent 2 }}
 spec:
   {{- include "quorate.pod" (list $root .values) | nindent 2 }}
   serviceAccountName: {{ .name }}
@@ -96,14 +91,14 @@ spec:
   {{- if .values.restore.from }}
   initContainers:
     - name: restore
-      {{- include "quorate.image" (list $root "quorate/quorate") | nindent 6 }}
+      {{- include "quorate.image" (list $root (include "quorate.toolImage" $root)) | nindent 6 }}
       args: [kubernetes, restore, {{ .pattern }}, {{ printf "--from=%s" .values.restore.from | quote }}]
       {{- include "quorate.replicaContainer" (list $root .) | nindent 6 }}
   {{- end }}
   containers:
     - name: {{ .pattern }}
       {{- include "quorate.image" (list $root .values.image) | nindent 6 }}
-      {{- include "quorate.serve" (list .values.image .pattern) | nindent 6 }}
+      {{- include "quorate.serve" (list $root .values.image .pattern) | nindent 6 }}
       ports:
         - name: api
           containerPort: {{ .api }}
@@ -133,5 +128,6 @@ spec:
       persistentVolumeClaim:
         claimName: {{ quote $root.Values.blobs.existingClaim }}
     {{- end }}
+    {{- with include "quorate.extraVolumes" (list .name .values) }}{{ nindent 4 . }}{{ end }}
 {{- end }}
 {{- end }}

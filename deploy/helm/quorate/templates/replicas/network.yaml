@@ -46,6 +46,6 @@ spec:
         - { protocol: TCP, port: {{ . }} }
         {{- end }}
     {{- end }}
-    {{- include "quorate.egress" $ | nindent 4 }}
+    {{- include "quorate.egress" $.Values.networkPolicy.egress | nindent 4 }}
 {{- end }}
 {{- end }}

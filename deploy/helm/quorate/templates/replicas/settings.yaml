@@ -15,9 +15,10 @@ QUORATE_STATEFUL_SET: "{{ $it.name }}"
 QUORATE_CHANGE_MEMBERS_AUTOMATICALLY: "{{ $values.changeMembersAutomatically }}"
 QUORATE_RAFT_TIMEOUT_MS: "{{ int64 $values.raftTimeoutMs }}"
 {{- end }}
-QUORATE_LISTEN: "0.0.0.0:{{ $it.api }}"
-QUORATE_OPS_LISTEN: "0.0.0.0:{{ $it.ops }}"
-QUORATE_PEER_LISTEN: "0.0.0.0:{{ $it.peer }}"
+{{- $host := include "quorate.listenHost" (list $root $values.image) }}
+QUORATE_LISTEN: "{{ $host }}:{{ $it.api }}"
+QUORATE_OPS_LISTEN: "{{ $host }}:{{ $it.ops }}"
+QUORATE_PEER_LISTEN: "{{ $host }}:{{ $it.peer }}"
 QUORATE_TOKEN_FILE: "/run/quorate/api/token"
 QUORATE_TLS_CERT: "/run/quorate/api/tls.crt"
 QUORATE_TLS_KEY: "/run/quorate/api/tls.key"
@@ -26,6 +27,9 @@ QUORATE_SERVERS: "https://localhost:{{ $it.api }}"
 QUORATE_SERVERS_CA: "/run/quorate/peer/ca.crt"
 QUORATE_SERVERS_TOKEN_FILE: "/run/quorate/api/token"
 QUORATE_SHUTDOWN_GRACE_MS: "{{ mul (sub $values.terminationGracePeriodSeconds 10) 1000 }}"
+{{- if $values.roles }}
+QUORATE_ROLES_FILE: "/run/quorate/roles/roles.toml"
+{{- end }}
 {{- with $values.backup.url }}
 QUORATE_BACKUP: {{ quote . }}
 QUORATE_BACKUP_EVERY_MS: "{{ int64 $values.backup.everyMs }}"

@@ -1,4 +1,7 @@
 {{- range include "quorate.raft" . | fromJsonArray }}
+{{- if $.Release.IsUpgrade }}
+{{- include "quorate.checkSameStorage" (list . (lookup "apps/v1" "StatefulSet" $.Release.Namespace .name)) }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -20,7 +23,10 @@ spec:
   template:
     {{- include "quorate.replicaPod" (list $ .) | nindent 4 }}
   volumeClaimTemplates:
-    - metadata:
+    {{- /* The API server adds the first two fields, which Argo CD would report. A template cannot change, so it has no commonLabels. */}}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

@@ -18,11 +18,8 @@ spec:
       app.kubernetes.io/name: {{ $name }}
   template:
     metadata:
-      labels:
-        {{- include "quorate.podLabels" (list . $name) | nindent 8 }}
-      {{- with $values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- $annotations := dict "kubectl.kubernetes.io/default-container" "scatter-gather" "quorate.dev/settings" (include "quorate.rootSettings" . | sha256sum) }}
+      {{- include "quorate.podMetadata" (list . $name $values dict $annotations) | nindent 6 }}
     spec:
       {{- include "quorate.pod" (list . $values) | nindent 6 }}
       serviceAccountName: {{ $name }}
@@ -38,7 +35,7 @@ spec:
       containers:
         - name: scatter-gather
           {{- include "quorate.image" (list . $values.image) | nindent 10 }}
-          {{- include "quorate.serve" (list $values.image "scatter-gather") | nindent 10 }}
+          {{- include "quorate.serve" (list . $values.image "scatter-gather") | nindent 10 }}
           envFrom:
             - configMapRef:
                 name: {{ $name }}
@@ -59,7 +56,7 @@ spec:
           {{- include "quorate.probes" . | nindent 10 }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{- toYaml $values.resources | nindent 12 }}
-          {{- include "quorate.restricted" . | nindent 10 }}
+          {{- include "quorate.containerSecurity" (list .) | nindent 10 }}
           volumeMounts:
             - name: fanouts
               mountPath: /etc/quorate
@@ -72,6 +69,7 @@ spec:
               mountPath: /run/quorate/leaf
               readOnly: true
             {{- end }}
+            {{- with include "quorate.extraMounts" $values }}{{ nindent 12 . }}{{ end }}
       volumes:
         - name: fanouts
           configMap:
@@ -82,4 +80,5 @@ spec:
         - name: leaf
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
         {{- end }}
+        {{- with include "quorate.extraVolumes" (list $name $values) }}{{ nindent 8 . }}{{ end }}
 {{- end }}

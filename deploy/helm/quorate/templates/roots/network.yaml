@@ -25,5 +25,5 @@ spec:
         - podSelector:
             matchLabels:
               quorate.dev/leaf: "true"
-    {{- include "quorate.egress" . | nindent 4 }}
+    {{- include "quorate.egress" .Values.networkPolicy.egress | nindent 4 }}
 {{- end }}

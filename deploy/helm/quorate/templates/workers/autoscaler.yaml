@@ -52,7 +52,7 @@ spec:
   triggers:
     - type: metrics-api
       metadata:
-        url: https://{{ $queue }}.{{ $.Release.Namespace }}:7072/v1/queues/{{ urlquery .queue }}/scaling?slots={{ .slots }}
+        url: https://{{ $queue }}.{{ include "quorate.shortDomain" $ }}:7072/v1/queues/{{ urlquery .queue }}/scaling?slots={{ .slots }}
         valueLocation: desired_workers
         # The response contains the number of workers.
         targetValue: "1"
@@ -69,10 +69,20 @@ kind: TriggerAuthentication
 metadata:
   {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
 spec:
+  {{- $ca := dict "kind" "Secret" "name" (printf "%s-client-tls" $queue) }}
+  {{- if ($.Values.tls.caBundle).name }}{{ $ca = $.Values.tls.caBundle }}{{ end }}
+  {{- $isSecret := eq (toString $ca.kind) "Secret" }}
+  {{- $reference := printf "{ parameter: ca, name: %q, key: %q }" $ca.name ($ca.key | default "ca.crt") }}
+  {{- if not $isSecret }}
+  configMapTargetRef:
+    - {{ $reference }}
+  {{- end }}
   secretTargetRef:
     - { parameter: token, name: {{ $queue }}-client, key: token }
     {{- if eq $.Values.tls.source "cert-manager" }}
-    - { parameter: ca, name: {{ $queue }}-client-tls, key: ca.crt }
+    {{- if $isSecret }}
+    - {{ $reference }}
+    {{- end }}
     - { parameter: cert, name: {{ $queue }}-client-tls, key: tls.crt }
     - { parameter: key, name: {{ $queue }}-client-tls, key: tls.key }
     {{- else }}

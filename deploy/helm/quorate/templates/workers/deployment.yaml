@@ -3,7 +3,7 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
+  {{- include "quorate.metadata" (list $ .name (pick . "labels")) | nindent 2 }}
 spec:
   {{- if and (eq .autoscaling.by "none") (not (kindIs "invalid" .replicas)) }}
   replicas: {{ .replicas }}
@@ -11,23 +11,24 @@ spec:
   strategy:
     type: RollingUpdate
     rollingUpdate:
+      {{- if .pipeline }}
+      # All old pods stop at once, or a new run would get results of the old scripts or image. Recreate would wait for a dead node.
+      maxSurge: 0
+      maxUnavailable: 100%
+      {{- else }}
       maxSurge: 1
       {{- /* A new pod may need the device of an old one, such as a GPU. */}}
       maxUnavailable: {{ regexMatch "\"[^\"]+/" (toJson .resources) | ternary 1 0 }}
+      {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/name: {{ .name }}
   template:
     metadata:
-      labels:
-        {{- include "quorate.podLabels" (list $ .name) | nindent 8 }}
-        quorate.dev/client: work-queue
-      annotations:
-        kubectl.kubernetes.io/default-container: worker
-        quorate.dev/settings: {{ include "quorate.workerSettings" (list $ .) | sha256sum | quote }}
-        {{- with .podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- $annotations := dict "kubectl.kubernetes.io/default-container" "worker" "quorate.dev/settings" (include "quorate.workerSettings" (list $ .) | sha256sum) }}
+      {{- with .pipeline }}{{ $_ := set $annotations "quorate.dev/files" .hash }}{{ end }}
+      {{- $labels := merge (dict "quorate.dev/client" "work-queue") (.labels | default dict) }}
+      {{- include "quorate.podMetadata" (list $ .name . $labels $annotations) | nindent 6 }}
     spec:
       {{- include "quorate.pod" (list $ .) | nindent 6 }}
       {{- with .serviceAccountName }}
@@ -48,17 +49,20 @@ spec:
           volumeMounts:
             - name: quorate
               mountPath: /opt/quorate
+        {{- if .pipeline }}
+        # Records the variables of the image for the commands. This container has no secrets.
+        - name: environment
+          {{- include "quorate.workerContainer" (list $ .) | nindent 10 }}
+          args: [kubernetes, environment, /opt/quorate/environment]
+          volumeMounts:
+            - name: quorate
+              mountPath: /opt/quorate
+        {{- end }}
       {{- end }}
       containers:
         - name: worker
-          image: {{ .image }}
-          command: [{{ ternary "/quorate" "/opt/quorate/quorate" .hasQuorate }}]
-          {{- /* The command receives only the variables that --env names. QUORATE_… are settings of the worker. */}}
-          {{- $passed := list }}
-          {{- range .env }}
-          {{- if not (hasPrefix "QUORATE_" .name) }}{{ $passed = append $passed (printf "--env=%s" .name) }}{{ end }}
-          {{- end }}
-          args: {{ concat (list "work" .queue "--slots" (toString .slots) "--work-dir" "/work/jobs") $passed .args (list "--") .command | toJson }}
+          {{- include "quorate.workerContainer" (list $ .) | nindent 10 }}
+          args: {{ include "quorate.workerArgs" . }}
           envFrom:
             - configMapRef:
                 name: {{ .name }}
@@ -87,12 +91,9 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: ops }
             periodSeconds: 5
-          terminationMessagePolicy: FallbackToLogsOnError
-          resources: {{- toYaml .resources | nindent 12 }}
-          {{- include "quorate.restricted" $ | nindent 10 }}
           volumeMounts:
             - name: work
-              mountPath: /work
+              mountPath: {{ include "quorate.workMount" . }}
             - name: client
               mountPath: /run/quorate/client
               readOnly: true
@@ -101,6 +102,11 @@ spec:
             {{- if not .hasQuorate }}
             - name: quorate
               mountPath: /opt/quorate
+              readOnly: true
+            {{- end }}
+            {{- if .pipeline }}
+            - name: pipeline
+              mountPath: /etc/quorate/pipeline
               readOnly: true
             {{- end }}
             {{- if $.Values.blobs.existingClaim }}
@@ -120,6 +126,16 @@ spec:
         {{- if not .hasQuorate }}
         - name: quorate
           emptyDir: {}
+        {{- end }}
+        {{- with .pipeline }}
+        - name: pipeline
+          configMap:
+            name: {{ .configMap }}
+            items:
+              - { key: pipeline, path: {{ quote .fileName }} }
+              {{- range $key, $path := .scripts }}
+              - { key: {{ $key }}, path: {{ quote $path }}, mode: 0555 }
+              {{- end }}
         {{- end }}
         {{- with $.Values.blobs.existingClaim }}
         - name: blobs

@@ -1,0 +1,49 @@
+{{/* The image with all commands, for hooks and init containers. */}}
+{{- define "quorate.toolImage" -}}
+{{ .Values.image.repository | default "quorate/quorate" }}
+{{- end }}
+
+{{/* The repository, the tag and the digest of an image of Quorate, as a map. Takes (list $ REPOSITORY[:TAG][@DIGEST]). */}}
+{{- define "quorate.imageParts" -}}
+{{- $root := index . 0 }}{{ $image := index . 1 }}
+{{- $digest := regexFind "@[a-z0-9]+:[0-9a-f]+$" $image }}{{ $named := trimSuffix $digest $image }}
+{{- $ownTag := regexFind ":[^:/]+$" $named }}
+{{- $tag := trimPrefix ":" $ownTag | default $root.Values.image.tag | default $root.Chart.AppVersion }}
+{{- if and (not $digest) (eq $image (include "quorate.toolImage" $root)) }}{{ $digest = $root.Values.image.digest }}{{ end }}
+{{- $digest = $digest | default (regexFind "@.*" $tag) | trimPrefix "@" }}
+{{- dict "repository" (trimSuffix $ownTag $named) "tag" (splitList "@" $tag | first) "digest" $digest | toJson }}
+{{- end }}
+
+{{/* Takes (list $ IMAGE). */}}
+{{- define "quorate.image" -}}
+{{- $values := (index . 0).Values }}{{ $it := include "quorate.imageParts" . | fromJson }}
+{{- $registry := $values.image.registry | default ($values.global).imageRegistry -}}
+image: {{ with $registry }}{{ trimSuffix "/" . }}/{{ end }}{{ $it.repository }}:{{ $it.tag }}{{ with $it.digest }}@{{ . }}{{ end }}
+imagePullPolicy: {{ $values.image.pullPolicy }}
+{{- end }}
+
+{{/* "true" if an image is a copy of quorate/quorate, and nothing if it is that of one pattern. Takes (list $ IMAGE). */}}
+{{- define "quorate.hasAllPatterns" -}}
+{{- $root := index . 0 }}{{ $own := (include "quorate.imageParts" . | fromJson).repository }}
+{{- $tool := (include "quorate.imageParts" (list $root (include "quorate.toolImage" $root)) | fromJson).repository }}
+{{- if or (eq $own $tool) (regexMatch "(^|/|quorate[-_.]+)quorate$" $own) }}true{{ end }}
+{{- end }}
+
+{{/* The arguments that start the server of a pattern. Takes (list $ IMAGE PATTERN). */}}
+{{- define "quorate.serve" -}}
+args: [serve{{ if include "quorate.hasAllPatterns" . }}, {{ index . 2 }}{{ end }}]
+{{- end }}
+
+{{/* The version in the tag of an image, or nothing. Takes (list $ IMAGE). */}}
+{{- define "quorate.version" -}}
+{{ (include "quorate.imageParts" . | fromJson).tag | regexFind "^v?(0|[1-9][0-9]{0,3})(\\.(0|[1-9][0-9]{0,3})){2}\\b" }}
+{{- end }}
+
+{{/*
+The host on which a program listens. Before 0.1.2, a program fails on [::] if its host has no IPv6. Takes (list $ IMAGE), with an
+empty IMAGE if the program is in an image of the user.
+*/}}
+{{- define "quorate.listenHost" -}}
+{{- $isNew := and (not (empty (index . 1))) (include "quorate.version" . | default "0.0.0" | semverCompare ">=0.1.2") }}
+{{- (index . 0).Values.listenAddress | default (ternary "::" "0.0.0.0" $isNew) | contains ":" | ternary "[::]" "0.0.0.0" }}
+{{- end }}
