@@ -256,24 +256,32 @@ def leaves(release):
 
 
 def uninstall_beside_another_release(release):
-    """The other release is rendered by `helm template`, and applied twice, as Argo CD does it."""
+    """The other release comes from `helm template | kubectl apply`, twice, with values that change its Jobs."""
     space, other = release.space, Queue(release.space, "other")
-    text = run("helm", "template", "other", CHART, "--namespace", space.name, "--skip-tests")
-    documents = text.split("\n---\n")
-    for _ in range(2):
-        space.kubectl("delete", "job", "other-secrets", "other-work-queue-is-healthy", "--ignore-not-found")
-        for kinds in ("ServiceAccount", "Role", "RoleBinding"), ("Job",):
-            hooks = [it for it in documents if "helm.sh/hook:" in it and any(f"\nkind: {k}\n" in it for k in kinds)]
-            space.kubectl("apply", "-f", "-", stdin="\n---\n".join(hooks))
-        jobs = "job/other-secrets", "job/other-work-queue-is-healthy"
+
+    def apply(values, *flags):
+        command = ["helm", "template", "other", CHART, "--namespace", space.name, "--skip-tests", "--values", "-"]
+        return space.kubectl(
+            "apply", "-o", "name", "-f", "-", stdin=run(*command, *flags, stdin=json.dumps(values))
+        ).split()
+
+    def complete(objects):
+        jobs = [it for it in objects if it.startswith("job.")]
         space.kubectl("wait", "--for=condition=complete", *jobs, f"--timeout={TIMEOUT}s")
-        space.kubectl("apply", "-f", "-", stdin="\n---\n".join(it for it in documents if "helm.sh/hook:" not in it))
-        other.has_voters(1, 2, 3)
+
+    apply({"checkBeforeUpgrade": False})
+    other.has_voters(1, 2, 3)
+    fanout = {"shards": {"count": 1, "replicas": ["k8s+http://leaf-${shard}:8080"]}, "merge": "concat"}
+    roots = {"enabled": True, "replicas": 1, "fanouts": {"search": fanout}}
+    complete(apply({"checkBeforeUpgrade": False, "scatterGather": roots}))
+    space.rolled_out("deployment/other-scatter-gather")
     sidecar, voters = Sidecar(other), release.queue.voters()
     load = sidecar.load()
     release.uninstall()
     sidecar.account(load, "ready")
-    space.kubectl("delete", "statefulset", other.name)
+    space.kubectl("delete", f"statefulset/{other.name}", "deployment/other-scatter-gather")
+    # Argo CD runs the check before its first sync too, when there is no StatefulSet.
+    complete(apply({}, "--show-only=templates/hooks/access.yaml", "--show-only=templates/hooks/check.yaml"))
     release.values = {"workers": [WORKER], "workQueue": {}}
     release.upgrade()
     with release.under_load() as queue:
