@@ -3,20 +3,17 @@
 import json
 import re
 import tempfile
-from pathlib import Path
 
-from support import ROOT, VERSION, Namespace, Queue, Sidecar, cluster, run, until
+from support import ROOT, VERSION, Namespace, Queue, Sidecar, pack, run, until
 
 OVERLAYS = ROOT / "deploy/kubernetes/overlays"
 
 
-def load_released_image(released, directory):
-    """Packs the released server with the settings of its image."""
-    archive = directory / "rootfs.tar"
-    run(ROOT / "deploy/images/pack-host-files.sh", archive, f"{released}/bin/quorate-work-queue=/quorate-work-queue")
+def load_released_image(program, version):
+    """Packs a released server with the settings of its image."""
     variables = ["QUORATE_DATA_DIR=/var/lib/quorate", "QUORATE_OPS_LISTEN=0.0.0.0:7172", "QUORATE_LOG_FORMAT=json"]
     config = {"Entrypoint": ["/quorate-work-queue"], "User": "65532:65532", "Env": variables}
-    cluster("pack", "quorate/work-queue:0.1.0", archive, json.dumps(config))
+    pack(f"quorate/work-queue:{version}", config, f"{program}=/quorate-work-queue")
 
 
 def create_secrets(directory):
@@ -30,8 +27,8 @@ def create_secrets(directory):
 
 
 def upgrade(released):
+    load_released_image(released / "bin/quorate-work-queue", "0.1.0")
     with tempfile.TemporaryDirectory() as directory:
-        load_released_image(released, Path(directory))
         create_secrets(directory)
     space = Namespace("quorate")
     queue, statefulset = Queue(space), "statefulset/quorate-work-queue"

@@ -5,9 +5,10 @@ import http.client
 import json
 import ssl
 import subprocess
+import tempfile
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -28,13 +29,15 @@ POD_SECURITY = {
 RESTRICTED = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
 
 
-def attempt(*command, stdin=None):
+def attempt(*command, stdin=None, **options):
     words = [str(word) for word in command]
-    return subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
+    return subprocess.run(
+        words, input=stdin, capture_output=True, text=True, timeout=2 * TIMEOUT, check=False, **options
+    )
 
 
-def run(*command, stdin=None):
-    done = attempt(*command, stdin=stdin)
+def run(*command, **options):
+    done = attempt(*command, **options)
     assert done.returncode == 0, f"{command} exited with {done.returncode}:\n{done.stdout}{done.stderr}"
     return done.stdout
 
@@ -43,9 +46,25 @@ def cluster(*arguments):
     return run(HERE / "cluster", *arguments)
 
 
-def until(what, condition):
+def parse(manifest):
+    """Returns the object in a text of YAML."""
+    return json.loads(run("kubectl", "create", "--dry-run=client", "-o", "json", "-f", "-", stdin=manifest))
+
+
+def pack(image, config, *files):
+    """Loads an image that consists of files of this host, each given as FILE=PATH."""
+    with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
+        run(ROOT / "deploy/images/pack-host-files.sh", archive.name, *files)
+        cluster("pack", image, archive.name, json.dumps(config))
+
+
+def pinned(image):
+    return cluster("pinned", image).strip()
+
+
+def until(what, condition, timeout=TIMEOUT):
     """Waits until the function returns a true value, and returns it."""
-    end = time.monotonic() + TIMEOUT
+    end = time.monotonic() + timeout
     while not (value := condition()):
         assert time.monotonic() < end, f"timeout: {what}"
         time.sleep(0.5)
@@ -117,6 +136,37 @@ class Namespace:
         self.kubectl("rollout", "status", name, f"--timeout={TIMEOUT}s")
 
 
+def discard(namespace):
+    """Deletes a namespace if it exists, without the grace periods of its pods."""
+    delete = ["kubectl", "--namespace", namespace, "delete"]
+    run(*delete, "statefulsets,deployments,jobs", "--all", "--wait=false")
+    attempt(*delete, "pods", "--all", "--grace-period=1", "--wait=false")
+    run("kubectl", "delete", "namespace", namespace, "--ignore-not-found")
+
+
+def show_the_cluster(namespace):
+    """Prints what helps to understand a failure."""
+    print(attempt("kubectl", "get", "pods", "--all-namespaces", "-o", "wide").stdout)
+    kubectl = ["kubectl", "--namespace", namespace]
+    events = attempt(*kubectl, "get", "events", "--field-selector=type=Warning", "--sort-by=.lastTimestamp").stdout
+    print(*events.splitlines()[-12:], sep="\n")
+    selector = "--selector=app.kubernetes.io/part-of=quorate"
+    logs = attempt(*kubectl, "logs", selector, "--all-containers", "--prefix", "--tail=12", "--ignore-errors").stdout
+    print(*(line for line in logs.splitlines() if "quorate::jobs" not in line), sep="\n", flush=True)
+
+
+@contextmanager
+def own_namespace(name):
+    """Yields an empty namespace. After a failure, it stays for inspection until the next use."""
+    discard(name)
+    try:
+        yield Namespace(name)
+    except Exception:
+        show_the_cluster(name)
+        raise
+    discard(name)
+
+
 class Queue:
     """The work queue of a release or of the overlay."""
 
@@ -148,9 +198,9 @@ class Queue:
     def node_of(self, pod):
         return self.space.get("pod", f"{self.name}-{pod}")["spec"]["nodeName"]
 
-    def lose_volumes(self, *pods):
+    def lose_volumes(self, *pods, flags=()):
         self.space.kubectl("delete", "pvc", "--wait=false", *(f"data-{self.name}-{pod}" for pod in pods))
-        self.space.kubectl("delete", "pod", *(f"{self.name}-{pod}" for pod in pods))
+        self.space.kubectl("delete", "pod", *flags, *(f"{self.name}-{pod}" for pod in pods))
 
 
 class Repeated:
