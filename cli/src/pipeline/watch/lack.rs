@@ -100,7 +100,20 @@ async fn remedy(
                 "they have another file than this run; if theirs is outdated, replace them with `{command}`"
             )
         }
-        (_, Some(kubectl)) => release::remedy(kubectl, pipeline, name).await,
+        (_, Some(kubectl)) => {
+            // Stages with the same queue share the pods of one of them.
+            let sharing = stored
+                .spec
+                .stages
+                .iter()
+                .filter(|it| it.queue == stage.queue);
+            release::remedy(
+                kubectl,
+                pipeline,
+                &Vec::from_iter(sharing.map(|it| it.name.as_str())),
+            )
+            .await
+        }
         (Lack::Workers, None) => format!("start one with `{work}`"),
         (Lack::Resources, None) => {
             format!("start one with `{work}`, and name its resources with --provides")

@@ -94,12 +94,16 @@ fn differs(map: &Value, name: &str, path: &Path) -> bool {
     files::read(path, SCRIPT_BYTES_MAX).is_ok_and(|text| Some(text) != stored)
 }
 
-/// Returns what to do about a stage for which no worker requests jobs.
-pub(super) async fn remedy(kubectl: &Kubectl, pipeline: &Name, stage: &Name) -> String {
-    let labels = format!("{},quorate.dev/stage={stage}", labels(kubectl, pipeline));
+/// Returns what to do about the stages of a queue from which no worker requests jobs.
+pub(super) async fn remedy(kubectl: &Kubectl, pipeline: &Name, stages: &[&str]) -> String {
+    let (stage, quote) = match stages {
+        [stage] => (format!("={stage}"), ""),
+        _ => (format!(" in ({})", stages.join(",")), "'"),
+    };
+    let labels = format!("{},quorate.dev/stage{stage}", labels(kubectl, pipeline));
     let command = |verb: &str| {
         format!(
-            "`kubectl -n {} {verb} -l {labels}`",
+            "`kubectl -n {} {verb} -l {quote}{labels}{quote}`",
             kubectl.release.namespace
         )
     };
