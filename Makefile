@@ -95,7 +95,9 @@ kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes thr
 	$(call NEEDS,initdb)
 	tools/find-venv.sh $(TARGET)/moto tests/s3/requirements.txt
 	tests/upgrade/build-commit.sh 2ca280bf $(TARGET)/upgrade --server
-	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/moto/bin/moto_server
+	tests/upgrade/build-commit.sh 97b0eadf $(TARGET)/upgrade
+	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --quorate $(BIN)/quorate --previous $(TARGET)/upgrade/97b0eadf \
+	    --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/moto/bin/moto_server
 
 setup: ## install the servers and tools that `make test ALL=1` needs; FULL=1 adds those of `make test-full`
 	tools/setup.sh $(if $(filter-out 0,$(FULL)),full)

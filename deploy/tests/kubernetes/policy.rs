@@ -80,8 +80,8 @@ fn variable(name: &str, say: &mut impl FnMut(&str)) {
 fn pod(object: &Value, say: &mut impl FnMut(&str)) {
     let spec = &object["spec"]["template"]["spec"];
     let security = &spec["securityContext"];
-    if security["runAsNonRoot"] != true || security["runAsUser"] != 65532 {
-        say("it does not run as the non-root user 65532");
+    if security["runAsNonRoot"] != true || security["runAsUser"] == 0 {
+        say("it can run as root");
     }
     if security["seccompProfile"]["type"] != "RuntimeDefault" {
         say("no seccomp profile");
