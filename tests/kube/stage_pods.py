@@ -129,6 +129,13 @@ def memory(client):
     assert before and containers() == before, "the worker has restarted"
 
 
+def outdated_pin(client):
+    file = client.write("newer.toml", PIPELINE.replace(IMAGE, "example/tiny:2"))
+    upgrade = "helm", "upgrade", "quorate", ROOT / "deploy/helm/quorate", "-n", client.space.name, "--reuse-values"
+    done = attempt(*upgrade, "--set-file", f"pipelines.tiny.file={file}")
+    assert done.returncode and "stages.report.image still replaces it" in done.stderr, done
+
+
 def check(quorate):
     with own_namespace("stage-pods") as space, minio(space), client_of(quorate, space) as client:
         client.write("tiny.toml", PIPELINE)
@@ -136,6 +143,7 @@ def check(quorate):
         for name in "small", "large":
             client.write(f"in/{name}", name)
         client.install("tiny", values(load_image()))
-        for step in permissions, commands, killed_client, environment, unpinned_image, changed_script, memory:
+        steps = permissions, commands, killed_client, environment, unpinned_image, changed_script, memory, outdated_pin
+        for step in steps:
             print(f"   {step.__name__}", flush=True)
             step(client)

@@ -72,6 +72,7 @@ class PipelinesTest(unittest.TestCase):
             ([{"cpu": 1.1, "memory": "1G", "gpu": 0}], {}, {"cpu": "1100m", "memory": "1210Mi"}),
             ([{"cpu": "2", "memory": "1Gi"}, {"cpu": 1, "gpu": 2}], {}, {"cpu": "2000m", "nvidia.com/gpu": 2}),
             ([{"gpu": 1}], {"resources": {"limits": {"amd.com/gpu": 1}}}, {"amd.com/gpu": 1}),
+            ([{"gpu": 1}], {"resources": {"requests": {"ephemeral-storage": "50Gi"}}}, {"nvidia.com/gpu": 1}),
         ]:
             stages = [{"name": f"s{index}", "queue": "q", "resources": it} for index, it in enumerate(each)]
             (pod,) = workers(films(file(*stages), stages={"s0": own})).values()

@@ -62,7 +62,8 @@ pub(super) fn warn_of_changed_work(
     for (stage, (before, after)) in view.stages.iter().zip(before.iter().zip(after)) {
         if stage.unpinned {
             say(format_args!(
-                "stage {} is not cached, because the digest of its image is unknown; pin the image, as in NAME@sha256:DIGEST",
+                "stage {} is not cached, because the digest of its image is unknown, and its workers may have an earlier build of the tag; \
+                 pin the image, as in NAME@sha256:DIGEST",
                 stage.name
             ));
         }

@@ -26,6 +26,8 @@ static SOURCE: OnceLock<Source> = OnceLock::new();
 struct Source {
     pipeline: Name,
     file: String,
+    /// Its key in the values of the release, which can differ from its name.
+    key: OnceLock<String>,
     /// The paths of the scripts on this host, by their paths from the directory of the file.
     scripts: BTreeMap<String, PathBuf>,
 }
@@ -40,6 +42,7 @@ pub(crate) async fn warn_of_differences(file: &str, definition: &Definition) {
     let source = SOURCE.get_or_init(|| Source {
         pipeline: name.clone(),
         file: file.to_owned(),
+        key: OnceLock::new(),
         scripts: scripts(spec, &definition.dir),
     });
     let Some(kubectl) = tunnel::kubectl() else {
@@ -52,6 +55,9 @@ pub(crate) async fn warn_of_differences(file: &str, definition: &Definition) {
         None if spec.stages.iter().all(|it| it.command.is_empty()) => return,
         None => format!("has no workers for the pipeline {name}; unless they run elsewhere,"),
         Some(map) => {
+            if let Some(key) = map["data"]["key"].as_str() {
+                source.key.get_or_init(|| key.to_owned());
+            }
             let changed = source
                 .scripts
                 .iter()
@@ -147,8 +153,12 @@ pub(super) fn file() -> &'static str {
 /// Returns the command that gives a release the file and the scripts of a pipeline. A release does not record where its chart is.
 pub(super) fn upgrade(kubectl: &Kubectl, pipeline: &Name) -> String {
     let key = |name: &str| name.replace('.', "\\.");
+    let entry = SOURCE
+        .get()
+        .and_then(|it| it.key.get())
+        .map_or(pipeline.as_str(), String::as_str);
     let set = |field: &str, path: &str| {
-        let value = format!("pipelines.{}.{field}={path}", key(pipeline.as_str()));
+        let value = format!("pipelines.{}.{field}={path}", key(entry));
         format!(" --set-file {}", quoted(&value.replace(',', "\\,")))
     };
     let mut values = set("file", file());

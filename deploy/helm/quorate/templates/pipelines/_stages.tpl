@@ -32,7 +32,8 @@
 {{- $stage := (first $stages).name }}
 {{- $resources := include "quorate.stageResources" (list $it $stages $worker.slots) | fromJson }}
 {{- $_ := set $worker "image" (include "quorate.stageImage" (list $it $stages $own.image)) }}
-{{- $_ = set $worker "resources" (dig "resources" $resources $own) }}
+{{- $_ = set $worker "resources" (include "quorate.replaceResources" (list $resources ($own.resources | default dict)) | fromJson) }}
+{{- $_ = set $worker "fileImage" (include "quorate.stageImage" (list $it $stages "")) }}
 {{- $_ = set $worker "gpus" (dig "limits" "nvidia.com/gpu" 0 $resources) }}
 {{- $_ = set $worker "labels" (dict "quorate.dev/pipeline" (include "quorate.labelValue" $it.name) "quorate.dev/stage" (include "quorate.labelValue" $stage)) }}
 {{- range $key, $value := dict "pipeline" (omit $it "spec") "stage" $stage "queue" $queue "hasQuorate" false }}{{ $_ = set $worker $key $value }}{{ end }}
@@ -40,6 +41,32 @@
 {{- end }}
 {{- end }}
 {{- toJson $all }}
+{{- end }}
+
+{{/* Replaces the request and the limit of each resource that the values name. Any device replaces the GPU. Takes (list COMPUTED VALUES). */}}
+{{- define "quorate.replaceResources" -}}
+{{- $own := deepCopy (index . 1) }}
+{{- $named := keys ($own.requests | default dict) ($own.limits | default dict) }}
+{{- if or $own.claims (contains "/" (join "" $named)) }}{{ $named = append $named "nvidia.com/gpu" }}{{ end }}
+{{- range $kind, $amounts := index . 0 }}
+{{- range $name, $amount := $amounts }}
+{{- if not (has $name $named) }}{{ $_ := set $own $kind (set (get $own $kind | default dict) $name $amount) }}{{ end }}
+{{- end }}
+{{- end }}
+{{- toJson $own }}
+{{- end }}
+
+{{/* Fails if a value would keep the old image of a stage whose file names a new one. Takes (list $ WORKER). */}}
+{{- define "quorate.checkStageImage" -}}
+{{- $it := index . 1 }}
+{{- if ne $it.image $it.fileImage }}
+{{- with lookup "apps/v1" "Deployment" (index . 0).Release.Namespace $it.name }}
+{{- $before := dig "annotations" "quorate.dev/file-image" $it.fileImage .spec.template.metadata }}
+{{- if and (ne $before $it.fileImage) (eq (first .spec.template.spec.containers).image $it.image) }}
+{{- fail (printf "the file now has the image %s for stage %s, but pipelines.%s.stages.%s.image still replaces it with %s; change that value too, as in NAME:TAG@sha256:DIGEST" $it.fileImage $it.stage $it.pipeline.key $it.stage $it.image) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* The image for the stages of one queue. Takes (list PIPELINE STAGES IMAGE_IN_THE_VALUES). */}}

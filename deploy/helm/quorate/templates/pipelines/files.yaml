@@ -7,6 +7,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
+  key: {{ quote .key }}
   {{- include "quorate.metadata" (list $ .configMap (dict "labels" (dict "quorate.dev/pipeline" (include "quorate.labelValue" .name)))) | nindent 2 }}
 data:
   {{- /* Helm removes these words from its output. */}}

@@ -26,7 +26,10 @@ spec:
   template:
     metadata:
       {{- $annotations := dict "kubectl.kubernetes.io/default-container" "worker" "quorate.dev/settings" (include "quorate.workerSettings" (list $ .) | sha256sum) }}
-      {{- with .pipeline }}{{ $_ := set $annotations "quorate.dev/files" .hash }}{{ end }}
+      {{- if .pipeline }}
+      {{- include "quorate.checkStageImage" (list $ .) }}
+      {{- $annotations = merge $annotations (dict "quorate.dev/files" .pipeline.hash "quorate.dev/file-image" .fileImage) }}
+      {{- end }}
       {{- $labels := merge (dict "quorate.dev/client" "work-queue") (.labels | default dict) }}
       {{- include "quorate.podMetadata" (list $ .name . $labels $annotations) | nindent 6 }}
     spec:
