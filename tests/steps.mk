@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-images-long test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -128,6 +128,11 @@ test-pipelines-long: test-build-all
 	tests/pipelines/sequences.py $(BIN)/quorate --seed 100 --seeds 5 --steps 20
 	tests/pipelines/counts.py $(BIN)/quorate --modes bucket --films 10
 	tests/pipelines/sequences.py $(BIN)/quorate --modes bucket --seed 200 --steps 20
+
+# ENGINE=podman runs the same tests with Podman.
+test-images test-images-long: test-build-all
+	$(if $(ENGINE),,$(NEEDS_DOCKER))
+	PYTHONPATH=tests/upgrade tests/pipelines/containers.py $(BIN)/quorate $(if $(ENGINE),--engine $(ENGINE)) $(if $(filter %-long,$@),--long)
 
 test-python: test-build-all
 	tools/check-python-package.sh $(BIN)/quorate $(abspath $(TARGET))/python

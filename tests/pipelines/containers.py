@@ -411,8 +411,8 @@ def killed_client(case: Case) -> None:
 
 @long
 def missing_program(case: Case) -> None:
-    """The run ends with the name of the program, instead of waiting for the engine to recover."""
-    case.define({"command": ["no-such-program"]})
+    """The run ends with the name of the program, and neither waits for the engine nor drops the item."""
+    case.define({"kind": "filter", "command": ["no-such-program"]})
     contains(case.call("pipeline", "run", FILE, "1", *case.local, codes=REFUSED), "no-such-program")
     equal(case.containers(), set())
 

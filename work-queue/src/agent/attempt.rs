@@ -183,7 +183,7 @@ impl<'a> Attempt<'a> {
         };
         let stage = self.lease.stage.as_deref();
         let is_dropped = stage.is_some_and(|stage| stage::drops(stage, exit));
-        let fault = process.fault(exit, self.setup.config.slots);
+        let fault = process.fault(exit, self.setup, dir);
         if fault.is_none() && (exit == Exit::Code(0) || is_dropped) {
             succeeded.cancel();
             let has_emitted = tokio::select! {

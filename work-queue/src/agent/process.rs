@@ -148,13 +148,23 @@ impl Process {
     }
 
     /// Returns the failure of a command that its engine or a lack of memory has ended, whatever its exit code says.
-    pub(super) fn fault(&self, exit: Exit, slots: usize) -> Option<Failure> {
+    pub(super) fn fault(&self, exit: Exit, setup: &Setup, dir: &AttemptDir) -> Option<Failure> {
         let (end, limit) = (self.command.container_end(), self.place.memory());
         if end == Some(ContainerEnd::EngineFailed) {
             return Some(Containers::failure(&self.log_tail()));
         }
-        let may_be_victim = slots == 1 || exit != Exit::Code(0);
+        if end.is_some() && exit != Exit::Code(0) && Containers::is_start_error(&self.log_tail()) {
+            return Some(Failure::new(format!(
+                "{} cannot start in the image; add it and its interpreter to the image, or correct the command",
+                setup.argv[0].to_string_lossy()
+            )));
+        }
+        let may_be_victim = setup.config.slots == 1 || exit != Exit::Code(0);
         let is_certain = end == Some(ContainerEnd::OutOfMemory)
+            || self
+                .place
+                .containers()
+                .is_some_and(|it| it.has_memory_mark(dir.path()))
             || self
                 .memory
                 .as_ref()

@@ -113,6 +113,11 @@ impl Containers {
             "a container cannot mount {}, because the path is not UTF-8; use another directory",
             dir.display()
         );
+        ensure!(
+            setup.config.user.is_none() || !self.engine.is_rootless,
+            InvalidArgument,
+            "a rootless engine runs commands only as its own user; leave out --user"
+        );
         let image = self.image(None).await?;
         self.remove_leftovers(setup).await?;
         let unusable = |error: io::Error| Error::invalid(format!("{}: {error}", dir.display()));
@@ -122,7 +127,7 @@ impl Containers {
         file.and_then(|mut file| file.write_all(lines.as_bytes()))
             .map_err(unusable)?;
         let limits = self.limits(&self.take_gpus());
-        if !lock(&self.engine.probed).insert(limits) {
+        if !lock(&self.engine.probed).insert((image.content.clone(), limits)) {
             return Ok(());
         }
         let (end, output) = self.probe(setup, &image).await.map_err(unusable)?;
@@ -173,6 +178,22 @@ impl Containers {
         super::engine_failure(failed(
             reason.as_deref().unwrap_or("it has lost the container"),
         ))
+    }
+
+    /// Whether the kernel has killed a process of the container in `dir`. Podman 4 tells this only by an empty file.
+    pub(in crate::agent) fn has_memory_mark(&self, dir: &Path) -> bool {
+        self.engine.is_podman
+            && dir
+                .join("oom")
+                .symlink_metadata()
+                .is_ok_and(|it| it.len() == 0)
+    }
+
+    /// Whether the first process of a container reports that it cannot start the command. That of Podman then exits
+    /// with 1, which would make a filter drop its item.
+    pub(in crate::agent) fn is_start_error(output: &str) -> bool {
+        let last = output.lines().last().unwrap_or_default();
+        last.starts_with("[FATAL tini ") || last.starts_with("ERROR (catatonit:")
     }
 
     pub(in crate::agent) fn note_failure(&self) {
@@ -273,7 +294,16 @@ impl Containers {
             setup
                 .helper
                 .command_in(Some(&container), &all, deadline, Isolation::Isolated);
-        command.current_dir(dir).envs(std::env::vars_os()).envs(env);
+        // Podman would pass the worker's proxies to the command, with their passwords.
+        let is_passed = |name: &OsStr| {
+            self.engine.is_podman
+                && name
+                    .to_ascii_lowercase()
+                    .as_encoded_bytes()
+                    .ends_with(b"_proxy")
+        };
+        let own = std::env::vars_os().filter(|it| !is_passed(&it.0));
+        command.current_dir(dir).envs(own).envs(env);
         (command, container, gpus)
     }
 

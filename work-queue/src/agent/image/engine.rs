@@ -4,7 +4,9 @@ use super::{Image, pinned_digest};
 use crate::agent::setup::find;
 use quorate_core::error::Error;
 use quorate_core::output::Destination;
-use serde_json::Value;
+use quorate_core::text::hex;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -31,8 +33,8 @@ pub(super) struct Engine {
     pub(super) memory_bytes: u64,
     /// The indexes of the devices that the attempts of this worker use.
     pub(super) gpus: Mutex<BTreeSet<u32>>,
-    /// The limits with which a container has started.
-    pub(super) probed: Mutex<BTreeSet<Vec<String>>>,
+    /// The images and limits with which a container has started.
+    pub(super) probed: Mutex<BTreeSet<(String, Vec<String>)>>,
 }
 
 impl Engine {
@@ -66,10 +68,16 @@ impl Engine {
         let size = number("NCPU", "cpus").zip(number("MemTotal", "memTotal"));
         let (cpus, memory_bytes) = size.ok_or("it is neither Docker nor Podman")?;
         let mut options = info["SecurityOptions"].as_array().into_iter().flatten();
+        // Docker Desktop for Linux shows the files of the user as those of root. In WSL, it has another kernel.
+        let is_desktop = cfg!(target_os = "linux")
+            && info["KernelVersion"]
+                .as_str()
+                .is_some_and(|it| it.contains("linuxkit"));
         Ok(Self {
             program,
             is_podman: host.is_object(),
-            is_rootless: host["security"]["rootless"] == true
+            is_rootless: is_desktop
+                || host["security"]["rootless"] == true
                 || options.any(|it| it == "name=rootless"),
             millicpus: cpus.saturating_mul(1_000),
             memory_bytes,
@@ -85,13 +93,24 @@ impl Engine {
 
     /// Returns an image that the engine has.
     pub(super) async fn inspect(&self, name: &str) -> Option<Image> {
-        let id = self
-            .call(&["image", "inspect", "--format={{.Id}}", name])
-            .await
-            .ok()?;
+        let found = self.call(&["image", "inspect", name]).await.ok()?;
+        let image = &serde_json::from_str::<Value>(&found).ok()?[0];
         // Podman omits the algorithm.
-        let id = format!("sha256:{}", id.trim().trim_start_matches("sha256:"));
-        let content = pinned_digest(name).unwrap_or(&id).to_owned();
+        let id = format!(
+            "sha256:{}",
+            image["Id"].as_str()?.trim_start_matches("sha256:")
+        );
+        // The ID also covers the time of the build, so it can change although nothing has that a command sees.
+        let parts = json!([
+            image["RootFS"]["Layers"],
+            image["Config"]["Env"],
+            image["Architecture"]
+        ]);
+        let content = match (pinned_digest(name), parts[0][0].is_string()) {
+            (Some(digest), _) => digest.to_owned(),
+            (None, true) => hex(&Sha256::digest(parts.to_string())),
+            (None, false) => id.clone(),
+        };
         Some(Image {
             id,
             content,
