@@ -7,9 +7,9 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  key: {{ quote .key }}
   {{- include "quorate.metadata" (list $ .configMap (dict "labels" (dict "quorate.dev/pipeline" (include "quorate.labelValue" .name)))) | nindent 2 }}
 data:
+  key: {{ quote .key }}
   {{- /* Helm removes these words from its output. */}}
   {{- include "quorate.pipelineData" $values | replace "<no value>" "\\x3cno value>" | nindent 2 }}
 {{- end }}
