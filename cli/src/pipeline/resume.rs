@@ -318,7 +318,7 @@ pub(super) async fn store(
     });
     if needs_restart && !is_local {
         say(format_args!(
-            "the pipeline is now version {}; restart the workers of the stages whose commands have changed",
+            "the pipeline is now version {}; restart the workers of the stages whose commands have changed, unless they have this file",
             stored.version
         ));
     }

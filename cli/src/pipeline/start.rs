@@ -164,11 +164,7 @@ impl Checked<'_> {
         let (to, store) = self
             .connect(inputs.iter().any(|it| it.file.is_some()))
             .await?;
-        Box::pin(release::warn_of_differences(
-            &self.args.pipeline,
-            &self.definition,
-        ))
-        .await;
+        Box::pin(release::compare(&self.args.pipeline, &self.definition)).await?;
         let (fingerprint, env) = (input::fingerprint(&inputs, items)?, self.keyed_env());
         let input = (args.key.as_deref(), fingerprint);
         let opening = args
@@ -206,11 +202,7 @@ impl Checked<'_> {
         let (queue, store, is_local) = (&to.queue, store.as_ref(), self.target.local);
         let mut memo = Memo::load(is_local);
         self.definition.hash_files(&mut memo).await?;
-        Box::pin(release::warn_of_differences(
-            &self.args.pipeline,
-            &self.definition,
-        ))
-        .await;
+        Box::pin(release::compare(&self.args.pipeline, &self.definition)).await?;
         content.hash(&mut memo).await?;
 
         let (args, definition) = (&self.args, &self.definition);
@@ -287,6 +279,7 @@ impl Checked<'_> {
         let mut memo = Memo::load(is_local).read_only();
         self.definition.hash_files(&mut memo).await?;
         content.hash(&mut memo).await?;
+        Box::pin(release::compare(&self.args.pipeline, &self.definition)).await?;
         let env = self.args.workers.env();
         let forecast = Forecast {
             queue: queue.as_ref(),

@@ -116,7 +116,9 @@ impl WatchOptions {
                 notice = text;
             }
             holder = described.first().copied().filter(|_| gives_up);
-            let (waiting, lacks) = waiting(queue, view).await;
+            let (mut waiting, lacks) = waiting(queue, view).await;
+            // The workers of a local run are still checking their images.
+            waiting.retain(|it| !is_local || Lack::of(it) != Some(Lack::Workers));
             let lines = Box::pin(reports.next(queue, view, mode, &lacks)).await;
             if !lines.is_empty() && notice == shown {
                 notice.clear();

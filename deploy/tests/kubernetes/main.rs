@@ -122,7 +122,7 @@ fn a_broken_rule_is_named() {
         (
             "/spec/template/spec/securityContext/runAsNonRoot".to_owned(),
             "false",
-            "non-root",
+            "as root",
         ),
         (
             format!("{container}/securityContext/readOnlyRootFilesystem"),

@@ -159,23 +159,15 @@ impl Process {
                 setup.argv[0].to_string_lossy()
             )));
         }
-        let may_be_victim = setup.config.slots == 1 || exit != Exit::Code(0);
-        let is_certain = end == Some(ContainerEnd::OutOfMemory)
-            || self
-                .place
-                .containers()
-                .is_some_and(|it| it.has_memory_mark(dir.path()))
-            || self
-                .memory
-                .as_ref()
-                .is_some_and(|it| it.is_exceeded(may_be_victim));
+        let (watch, containers) = (self.memory.as_ref(), self.place.containers());
+        let is_exceeded = end == Some(ContainerEnd::OutOfMemory)
+            || containers.is_some_and(|it| it.has_memory_mark(dir.path()))
+            || watch.is_some_and(MemoryWatch::is_exceeded);
+        // The victim can be a part of a pipe that has succeeded, so no command that ran at that time is trusted.
+        let has_victim = watch.is_some_and(MemoryWatch::has_victim);
         Some(Failure::new(match limit {
-            Some(limit) if is_certain => {
-                format!("the command exceeded its memory of {limit}; raise resources.memory")
-            }
-            None if is_certain => {
-                "the command exceeded its memory; give the worker more, or fewer slots".to_owned()
-            }
+            Some(limit) if is_exceeded => format!("the command exceeded its memory of {limit}; raise resources.memory in the pipeline file"),
+            _ if is_exceeded || has_victim => "the command exceeded its memory, which it shares with its worker; raise the limit of the pod or the host, or use fewer slots".to_owned(),
             // An engine can miss the kernel's report.
             Some(limit) if end.is_some() && exit == Exit::Code(137) => {
                 format!(

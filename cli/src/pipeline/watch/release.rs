@@ -1,5 +1,6 @@
 //! Compares a pipeline with its workers in a release of the Helm chart, and names the commands that correct them.
 
+use crate::errors::{Failure, Outcome};
 use crate::pipeline::definition::Definition;
 use crate::pipeline::resume::say;
 use crate::tunnel::{self, Kubectl};
@@ -32,11 +33,11 @@ struct Source {
     scripts: BTreeMap<String, PathBuf>,
 }
 
-/// Warns once if the cluster is a release that lacks the pipeline in `file`, or has other scripts. It is silent if the release cannot be
-/// read. With any cluster, later advice names this file. Call it after connecting, and after the declared files are hashed.
-pub(crate) async fn warn_of_differences(file: &str, definition: &Definition) {
+/// If the cluster is a release, warns once if it lacks the pipeline in `file`, and fails if it has other scripts. With any cluster,
+/// later advice names this file. Call it after connecting, and after the declared files are hashed.
+pub(crate) async fn compare(file: &str, definition: &Definition) -> Outcome {
     let Some(spec) = definition.spec.as_ref().filter(|_| SOURCE.get().is_none()) else {
-        return;
+        return Ok(());
     };
     let name = &definition.name;
     let source = SOURCE.get_or_init(|| Source {
@@ -45,47 +46,50 @@ pub(crate) async fn warn_of_differences(file: &str, definition: &Definition) {
         key: OnceLock::new(),
         scripts: scripts(spec, &definition.dir),
     });
-    let Some(kubectl) = tunnel::kubectl() else {
-        return;
+    let has_image = spec.stages.iter().any(|it| it.image.is_some());
+    let Some(kubectl) = tunnel::kubectl().filter(|_| has_image) else {
+        return Ok(());
     };
+    let release = &kubectl.release.name;
     let Some(maps) = list(kubectl, "configmaps", &labels(kubectl, name)).await else {
-        return;
-    };
-    let problem = match maps.iter().find(|it| it["data"]["pipeline"].is_string()) {
-        None if spec.stages.iter().all(|it| it.command.is_empty()) => return,
-        None => format!("has no workers for the pipeline {name}; unless they run elsewhere,"),
-        Some(map) => {
-            if let Some(key) = map["data"]["key"].as_str() {
-                source.key.get_or_init(|| key.to_owned());
-            }
-            let changed = source
-                .scripts
-                .iter()
-                .filter(|(name, path)| differs(map, name, path));
-            let changed = Vec::from_iter(changed.map(|(name, _)| name.as_str())).join(", ");
-            if changed.is_empty() {
-                return;
-            }
-            format!("lacks your version of {changed}, so results may be outdated;")
+        if !source.scripts.is_empty() {
+            say(format_args!(
+                "warning: cannot list configmaps, so the release {release} may have other scripts than you"
+            ));
         }
+        return Ok(());
     };
-    let (release, upgrade) = (&kubectl.release.name, upgrade(kubectl, name));
-    say(on_one_line(&format!(
-        "warning: the release {release} {problem} run `{upgrade}`"
-    )));
+    let Some(map) = maps.iter().find(|it| it["data"]["pipeline"].is_string()) else {
+        say(on_one_line(&format!(
+            "warning: the release {release} has no workers for the pipeline {name}; unless they run elsewhere, run `{}`",
+            upgrade(kubectl, name)
+        )));
+        return Ok(());
+    };
+    if let Some(key) = map["data"]["key"].as_str() {
+        source.key.get_or_init(|| key.to_owned());
+    }
+    let changed = source
+        .scripts
+        .iter()
+        .filter(|(name, path)| differs(map, name, path));
+    let changed = Vec::from_iter(changed.map(|(name, _)| name.as_str())).join(", ");
+    if changed.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::config(on_one_line(&format!(
+        "the release {release} lacks your version of {changed}, so the results would be outdated; run `{}`",
+        upgrade(kubectl, name)
+    ))))
 }
 
 /// Returns the scripts that workers take from `dir`: those that commands name by relative paths, and declared modules.
 fn scripts(spec: &PipelineSpec, dir: &Path) -> BTreeMap<String, PathBuf> {
     let (dir, mut found) = (dir.strip_prefix(".").unwrap_or(dir), BTreeMap::new());
-    for stage in &spec.stages {
+    for stage in spec.stages.iter().filter(|it| it.image.is_some()) {
         for path in agent::script_paths(stage, dir, &[]) {
             let relative = path.strip_prefix(dir).ok().filter(|it| it.is_relative());
-            // A program from PATH can be below `dir` too.
-            if let Some(name) = relative.and_then(Path::to_str)
-                && (stage.command.iter().any(|word| word.contains(name))
-                    || stage.stored_files.contains_key(name))
-            {
+            if let Some(name) = relative.and_then(Path::to_str) {
                 found.insert(name.to_owned(), path.clone());
             }
         }
@@ -122,8 +126,13 @@ pub(super) async fn remedy(kubectl: &Kubectl, pipeline: &Name, stages: &[&str]) 
         );
     }
     if !pods.is_empty() {
+        let reason = pods
+            .iter()
+            .find_map(obstacle)
+            .map(|it| format!(" ({it})"))
+            .unwrap_or_default();
         return format!(
-            "its pods are not ready; {} shows why",
+            "its pods are not ready{reason}; {} shows why",
             command("describe pods")
         );
     }
@@ -136,12 +145,23 @@ pub(super) async fn remedy(kubectl: &Kubectl, pipeline: &Name, stages: &[&str]) 
     }
 }
 
+/// Returns a word such as `Unschedulable` or `ImagePullBackOff`.
+fn obstacle(pod: &Value) -> Option<&str> {
+    let list = |name| pod["status"][name].as_array().into_iter().flatten();
+    let containers = list("initContainerStatuses").chain(list("containerStatuses"));
+    let waiting = containers.map(|it| &it["state"]["waiting"]);
+    let scheduling = list("conditions").filter(|it| it["type"] == "PodScheduled");
+    scheduling
+        .chain(waiting)
+        .find_map(|it| it["reason"].as_str())
+}
+
 /// Returns a line to append to the failure of a command, if the workers of a release have caused it.
 pub(crate) fn advice(failure: &str) -> Option<String> {
     let source = SOURCE.get().filter(|_| failure.contains(UNKNOWN_COMMAND))?;
     let upgrade = upgrade(tunnel::kubectl()?, &source.pipeline);
     Some(format!(
-        "\nFor the workers of the release, run `{upgrade}`."
+        "\nAfter a change of a command, an image or resources, run `{upgrade}`."
     ))
 }
 

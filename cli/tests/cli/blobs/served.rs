@@ -184,6 +184,8 @@ async fn a_file_that_changes_is_neither_fetched_nor_stored() {
 
     fs::write(&new, content(LARGE, 2)).unwrap();
     let replaced = file.clone();
+    // A used connection would be cut before the first byte.
+    let blobs = relay.blobs().await;
     relay.cut_after(move || fs::rename(new, replaced).unwrap());
     let mixed = blobs.fetch(&film, &copy).await;
     assert!(matches!(mixed, Err(BlobError::Damaged { .. })), "{mixed:?}");

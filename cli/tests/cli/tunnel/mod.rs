@@ -21,7 +21,7 @@ fn forwards(release: &Release) -> Vec<Pid> {
 }
 
 fn write_pipeline(release: &Release, argument: &str) {
-    let stage = json!({"name": "s", "kind": "map", "command": ["sh", "./s.sh", argument]});
+    let stage = json!({"name": "s", "image": "i", "command": ["sh", "./s.sh", argument]});
     release.write("p.json", &json!({"stages": [stage]}).to_string());
     release.write("s.sh", "true\n");
 }
@@ -125,7 +125,7 @@ fn a_watch_survives_a_node_that_loses_power() {
     release.wait_for("run", "\"running\"");
     release.cut_power("a");
     let work = format!(
-        "pipeline work p.json --work-dir work {}",
+        "pipeline work p.json --in-image i --work-dir work {}",
         release.directly()
     );
     let _worker = release.start("worker", &work);
@@ -143,7 +143,10 @@ fn a_run_without_workers_names_the_command_that_helps() {
     let (absent, unready) = (Release::new(), Release::new());
     write_pipeline(&absent, "1");
     write_pipeline(&unready, "1");
-    unready.list("pods", &[pod("s", "False")]);
+    let mut waiting = pod("s", "False");
+    waiting["status"]["initContainerStatuses"] =
+        json!([{"state": {"waiting": {"reason": "ErrImagePull"}}}]);
+    unready.list("pods", &[waiting]);
     let run = "pipeline run p.json 1 --watch";
     let _runs = [
         absent.start("run", run),
@@ -155,7 +158,10 @@ fn a_run_without_workers_names_the_command_that_helps() {
     ];
     absent.wait_for("run", &format!("{UPGRADE} starts them"));
     absent.wait_for("direct", "`quorate pipeline work p.json --stage s`");
-    unready.wait_for("run", "not ready; `kubectl -n media describe pods -l ");
+    unready.wait_for(
+        "run",
+        "not ready (ErrImagePull); `kubectl -n media describe pods -l ",
+    );
 }
 
 #[test]
@@ -177,12 +183,15 @@ fn a_run_names_the_upgrade_if_the_release_has_other_files() {
     );
     release.write("s.sh", "true # changed\n");
     release.ends(
-        0,
+        78,
         "pipeline run p.json 3",
-        &format!("s.sh, so results may be outdated; run {UPGRADE}"),
+        &format!("s.sh, so the results would be outdated; run {UPGRADE}"),
     );
 
-    let _worker = release.start("worker", "pipeline work p.json --work-dir work");
+    let _worker = release.start(
+        "worker",
+        "pipeline work p.json --in-image i --work-dir work",
+    );
     until("the worker is known", || {
         release.ends(0, "workers list -o json", "").contains("p--s")
     });
@@ -190,6 +199,6 @@ fn a_run_names_the_upgrade_if_the_release_has_other_files() {
     release.ends(
         2,
         "pipeline run p.json 4",
-        &format!("of the release, run {UPGRADE}"),
+        &format!("or resources, run {UPGRADE}"),
     );
 }

@@ -187,6 +187,8 @@ impl Forecast<'_> {
                     || !self.spec.ancestors(index).iter().any(|it| runs[*it]),
                 reasons: BTreeMap::new(),
             };
+            // A worker on another host may have another build of the image.
+            forecast.is_exact &= self.images.is_some() || stage.image.is_none();
             let lookup = StageLookup::new(self, stage, forced[index]).await;
             let arrived = std::mem::take(&mut waiting[index]);
             for product in forecast.add_items(stage, &lookup, arrived).await? {

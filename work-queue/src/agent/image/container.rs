@@ -174,7 +174,13 @@ impl Containers {
 
     /// Returns the failure of an attempt whose engine has failed with this output.
     pub(in crate::agent) fn failure(output: &str) -> Failure {
-        let reason = Some(message(output)).filter(|it| !it.is_empty());
+        // The output of the command precedes that of the engine, which may have printed nothing.
+        let last = output.lines().map(message).rfind(|it| !it.is_empty());
+        let reason = last.filter(|it| {
+            ["error", "docker", "podman"]
+                .iter()
+                .any(|word| it.to_lowercase().contains(word))
+        });
         super::engine_failure(failed(
             reason.as_deref().unwrap_or("it has lost the container"),
         ))

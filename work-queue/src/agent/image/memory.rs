@@ -44,9 +44,13 @@ impl MemoryWatch {
         }
     }
 
-    /// Whether the command has exceeded its limit. A process that the kernel has killed counts if it may have been its own.
-    pub(in crate::agent) fn is_exceeded(&self, may_be_victim: bool) -> bool {
-        self.is_exceeded.load(Ordering::SeqCst) || (may_be_victim && kills() > self.kills_before)
+    pub(in crate::agent) fn is_exceeded(&self) -> bool {
+        self.is_exceeded.load(Ordering::SeqCst)
+    }
+
+    /// Whether the kernel has killed any process of the container since the start of the command.
+    pub(in crate::agent) fn has_victim(&self) -> bool {
+        kills() > self.kills_before
     }
 }
 
