@@ -55,7 +55,8 @@ pub(super) fn of_stage(stage: &mut Stage) -> Result<(), Error> {
     Ok(())
 }
 
-#[cfg(all(test, feature = "pipeline-files"))]
+#[cfg(test)]
+#[cfg(feature = "pipeline-files")]
 mod tests {
     use crate::machine::{PipelineSpec, Resources};
     use quorate_core::types::Name;
