@@ -112,7 +112,8 @@ def unpinned_image(client):
 
 def changed_script(client):
     client.write("bin/report.sh", SCRIPT.replace("first", "second"), 0o755)
-    assert (done := client.attempt(*RUN)).returncode == 78, done
+    done = client.attempt(*RUN)
+    assert done.returncode == 78, done
     client.upgrade_as_advised(done.stderr)
     assert "helm upgrade" not in (output := client.run(*RUN)), output
     assert "SCRIPT=second" in (report := (client.directory / "out/report.txt").read_text()), report

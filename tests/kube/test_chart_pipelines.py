@@ -89,7 +89,8 @@ class PipelinesTest(unittest.TestCase):
             saved = "\ufeff" + text.replace("\n", "\r\n")
             found = objects(films(saved, scripts={"./bin/My_step.sh": script}))
             volume = pods(found)["Deployment/quorate-films-split"]["spec"]["volumes"][-1]["configMap"]
-            self.assertEqual(found[f"ConfigMap/{volume['name']}"]["data"], {"pipeline": saved, key: script})
+            data = found[f"ConfigMap/{volume['name']}"]["data"]
+            self.assertEqual(data, {"key": "films", "pipeline": saved, key: script})
             items = [{"key": "pipeline", "path": name}, {"key": key, "path": "bin/My_step.sh", "mode": 0o555}]
             self.assertEqual(volume["items"], items)
 
