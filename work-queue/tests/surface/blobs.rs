@@ -210,5 +210,6 @@ async fn a_prepared_upload_keeps_the_name_of_its_file() {
     let found = http.post(uploads, &file("Film")).await.ok();
     assert_eq!(found, json!({ "uri": target["uri"], "stored": true }));
     assert_eq!(http.get(&format!("{path}?offset=3")).await.text(), "tent");
+    assert_eq!(http.get(&format!("{path}?offset=8")).await.status, 400);
     assert_eq!(http.get(&format!("{checked}&offset=3")).await.status, 400);
 }

@@ -420,6 +420,11 @@ pub(in crate::api) async fn download(
     let (size, version, stream) = caller
         .audited("get_blob", Role::Reader, &name, read)
         .await?;
+    ensure!(
+        offset == 0 || size > 0,
+        InvalidArgument,
+        "offset: the file ends before it; pass less than its size"
+    );
     let response = Response::builder()
         .header(CONTENT_TYPE, "application/octet-stream")
         .header(CONTENT_LENGTH, size)
