@@ -38,7 +38,7 @@ impl<A: StubFactory + 'static> Servers<A> {
             true => (timeout.saturating_add(TUNNEL_RECOVERY), TUNNEL_ATTEMPT_MAX),
         };
         retry::run(within, policy, |left| {
-let left = left.min(timeout);
+            let left = left.min(timeout);
             let limit = match policy {
                 RetryPolicy::IfNotExecuted => left,
                 RetryPolicy::Always => left.min(wait.saturating_add(attempt_max)),
