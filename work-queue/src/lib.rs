@@ -53,6 +53,9 @@ pub mod check;
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub mod client;
+#[cfg(all(feature = "agent", feature = "node"))]
+#[doc(hidden)]
+pub mod local;
 #[doc(hidden)]
 pub mod machine;
 #[cfg(feature = "node")]

@@ -2,15 +2,9 @@
 
 use crate::connect::{self, Connection};
 use crate::errors::Outcome;
+use quorate_work_queue::local::finish_sweeps;
 use quorate_work_queue::{BlobUsage, Code, Error, JobFilter, Name, Queue};
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// The limit on the rounds of [`finish_sweeps`]. Each removes thousands of rows.
-const ROUNDS_MAX: usize = 1_000;
-
-/// The time in which the replica proposes its next entry, if it has work left.
-const PAUSE: Duration = Duration::from_millis(3);
 
 /// Deletes the files that nothing needs any more.
 pub(crate) async fn collect(to: &Connection) -> Outcome<BlobUsage> {
@@ -65,23 +59,4 @@ async fn pipelines_in(queue: &Queue, name: &Name, limit: usize) -> Result<BTreeS
         .into_iter()
         .filter_map(|job| Some(job.stage?.pipeline))
         .collect())
-}
-
-/// Turns off the keep time, and waits until the expired and deleted rows are removed. Each log entry removes only some, and the
-/// replica adds entries of its own until none is left. It is therefore done if it adds none between two commands.
-async fn finish_sweeps(queue: &Queue) -> Result<(), Error> {
-    let (service, mut settings) = (queue.service(), queue.blob_store().await?.settings);
-    // The keep time protects backups and the uploads of other processes, and a local state has neither.
-    settings.keep_ms = 0;
-    for _ in 0..ROUNDS_MAX {
-        let before = service.cluster().await?.applied;
-        for _ in 0..2 {
-            queue.configure_blobs(settings).await?;
-            tokio::time::sleep(PAUSE).await;
-        }
-        if service.cluster().await?.applied <= before + 2 {
-            break;
-        }
-    }
-    Ok(())
 }

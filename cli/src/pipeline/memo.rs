@@ -17,7 +17,7 @@ use std::io::{self, IsTerminal as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of files that the memo keeps in addition to those of this command. Each command reads all of them.
@@ -28,9 +28,6 @@ const BYTES_MAX: usize = 512 << 20;
 const READS_MAX: usize = 4;
 /// The time between two saves while files are hashed, which limits the work that an interruption loses.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
-/// The longest tick of the clock of a file system whose times have fractions of a second, and of any other.
-const FINE_TICK: Duration = Duration::from_millis(20);
-const COARSE_TICK: Duration = Duration::from_secs(2);
 
 /// The memo of the current directory. Dropping it saves it.
 pub(super) struct Memo {
@@ -229,34 +226,19 @@ pub(super) fn changed(path: &Path) -> Failure {
 
 /// Hashes a file that had this stamp.
 fn examine(path: &Path, stamp: Stamp) -> Outcome<Entry> {
-    let now = || {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        since.unwrap_or_default()
-    };
-    let settled = settled_at(stamp.changed);
-    // A short wait spares the next command a second read.
-    if let Some(wait) = settled.checked_sub(now()).filter(|it| *it <= FINE_TICK) {
-        std::thread::sleep(wait);
-    }
-    let (began, failed) = (now(), |error: io::Error| Failure::file(path, error));
+    let is_settled = stamp.settle();
+    let failed = |error: io::Error| Failure::file(path, error);
     let hash = sha256(path).map_err(failed)?;
     if Stamp::of(&path.metadata().map_err(failed)?) != stamp {
         return Err(changed(path));
     }
     Ok(Entry {
-        stamp: (began >= settled).then_some(stamp),
+        stamp: is_settled.then_some(stamp),
         sha256: hash.into(),
         copy: None,
-        read_s: began.as_secs(),
+        read_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
         is_used: true,
     })
-}
-
-/// Returns the time since 1970 from which a change gives a file another status change time than this one.
-fn settled_at((seconds, nanos): (i64, i64)) -> Duration {
-    let tick = if nanos == 0 { COARSE_TICK } else { FINE_TICK };
-    let rest = Duration::from_nanos(nanos.unsigned_abs()) + tick;
-    Duration::from_secs(seconds.unsigned_abs()).saturating_add(rest)
 }
 
 #[cfg(test)]
@@ -289,11 +271,5 @@ mod tests {
         let written = std::fs::File::open(&paths[0]).unwrap();
         written.set_modified(modified).unwrap();
         assert_eq!(hash().await, sha256(&paths[0]).unwrap());
-    }
-
-    #[test]
-    fn a_time_without_a_fraction_is_trusted_later() {
-        assert_eq!(settled_at((7, 0)), Duration::from_secs(9));
-        assert_eq!(settled_at((7, 1_000_000)), Duration::from_millis(7_021));
     }
 }

@@ -9,6 +9,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+/// The longest tick of the clock of a file system whose times have fractions of a second, and of any other.
+const FINE_TICK: Duration = Duration::from_millis(20);
+const COARSE_TICK: Duration = Duration::from_secs(2);
+
 /// The metadata that changes with the content of a file. It includes the time of the last status change, which no program can set.
 /// Two changes within one tick of the file system's clock can have the same stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +39,16 @@ impl Stamp {
         }
     }
 
+    /// Whether each change from now on gives the file another stamp. It waits if that takes only a moment.
+    pub fn settle(&self) -> bool {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let wait = settled_at(self.changed).saturating_sub(now);
+        if wait <= FINE_TICK {
+            std::thread::sleep(wait);
+        }
+        wait <= FINE_TICK
+    }
+
     /// Returns the time since the start of the second of the last change.
     pub(super) fn age(&self) -> Duration {
         let changed = Duration::from_secs(self.changed.0.unsigned_abs());
@@ -43,6 +57,13 @@ impl Stamp {
             .unwrap_or_default()
             .saturating_sub(changed)
     }
+}
+
+/// Returns the time since 1970 from which a change gives a file another status change time than this one.
+fn settled_at((seconds, nanos): (i64, i64)) -> Duration {
+    let tick = if nanos == 0 { COARSE_TICK } else { FINE_TICK };
+    let rest = Duration::from_nanos(nanos.unsigned_abs()) + tick;
+    Duration::from_secs(seconds.unsigned_abs()).saturating_add(rest)
 }
 
 /// Returns the hash of the content of a file, in hexadecimal digits.
@@ -54,5 +75,16 @@ pub fn sha256(path: &Path) -> std::io::Result<String> {
             0 => return Ok(hex(&hash.finalize())),
             read => hash.update(&buffer[..read]),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_without_a_fraction_is_trusted_later() {
+        assert_eq!(settled_at((7, 0)), Duration::from_secs(9));
+        assert_eq!(settled_at((7, 1_000_000)), Duration::from_millis(7_021));
     }
 }

@@ -332,8 +332,23 @@ impl Blobs {
         }
     }
 
+    /// Returns the size and the version of an object in a bucket, if it exists.
+    #[doc(hidden)]
+    pub async fn entry(&self, name: &str) -> Result<Option<BlobEntry>, BlobError> {
+        match self.store.read_from(&self.resolve(name)?, 0).await {
+            Ok((Content { size, .. }, version)) => Ok(Some(BlobEntry {
+                size,
+                version,
+                ..BlobEntry::named(name)
+            })),
+            Err(BlobError::Missing { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Deletes an entry of a listing.
-    pub(crate) async fn delete(&self, entry: &BlobEntry) -> Result<(), BlobError> {
+    #[doc(hidden)]
+    pub async fn delete(&self, entry: &BlobEntry) -> Result<(), BlobError> {
         self.store.delete(entry).await
     }
 
