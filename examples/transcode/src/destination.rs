@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// A film is rarely smaller than this fraction of its source. Less free space is rejected at the start.
 const SIZE_FRACTION: u64 = 100;
+/// The extensions of a report.
+const HTML: &[&str] = &["html", "htm"];
 
 /// A place to which the film can be written.
 #[derive(Clone, Debug)]
@@ -85,11 +87,7 @@ impl Destination {
 
     /// Returns the place for a result that failed a check: `NAME.failed.mp4` next to a file, or `failed` in a directory.
     pub async fn for_failure(&self, source: &Path, settings: &Settings) -> anyhow::Result<Self> {
-        let extension = format!("failed.{}", settings.package().extension());
-        let path = match self.is_directory {
-            true => self.path.join("failed"),
-            false => self.path.with_extension(extension),
-        };
+        let path = failure_path(&self.path, settings);
         if self.bucket.is_none() {
             fs::create_dir_all(self.directory())?;
         }
@@ -114,12 +112,11 @@ impl Destination {
     /// Checks that a report can be written to `file` after the film, and returns its absolute path.
     pub fn check_report(&self, source: &Path, file: &Path) -> anyhow::Result<PathBuf> {
         let file = std::path::absolute(file)?;
-        if !has_extension(&file, &["html", "htm"]) {
-            bail!("the report is an HTML file; end --report with .html");
-        }
         // The directory of the film may not exist yet.
-        if !self.is_directory || file.parent() != Some(&self.path) || self.path.exists() {
-            check(source, &file, &["html", "htm"], "--report")?;
+        let is_created =
+            self.is_directory && file.parent() == Some(&self.path) && !self.path.exists();
+        if !is_created || !has_extension(&file, HTML) {
+            check_report(source, &file)?;
         }
         Ok(file)
     }
@@ -136,28 +133,8 @@ impl Destination {
     /// Moves the files in `staging` here, and returns their size. A file is replaced only by a complete one, and a
     /// playlist appears after the files that it names.
     pub async fn publish(&self, staging: &Path) -> anyhow::Result<u64> {
-        let mut bytes = 0;
-        let mut rounds: [Vec<PathBuf>; 3] = Default::default();
-        for entry in staging.read_dir()? {
-            let file = entry?.path();
-            bytes += file.metadata()?.len();
-            let is_entry = file.ends_with(MASTER) || file.ends_with(MANIFEST);
-            let round = if is_entry {
-                2
-            } else {
-                usize::from(has_extension(&file, &["m3u8"]))
-            };
-            rounds[round].push(file);
-        }
-        for files in rounds {
-            let moves = stream::iter(files).map(|file| self.put(file));
-            let moved = moves
-                .buffer_unordered(TRANSFERS_MAX)
-                .try_collect::<()>()
-                .await;
-            moved.with_context(|| format!("cannot write {}", self.path.display()))?;
-        }
-        Ok(bytes)
+        let moved = in_rounds(staging, |file| self.put(file)).await;
+        moved.with_context(|| format!("cannot write {}", self.path.display()))
     }
 
     async fn put(&self, file: PathBuf) -> anyhow::Result<()> {
@@ -188,6 +165,49 @@ impl Destination {
             dir => parent(dir),
         }
     }
+}
+
+/// Returns the place for a result at `path` that has failed a check.
+pub(crate) fn failure_path(path: &Path, settings: &Settings) -> PathBuf {
+    match settings.is_directory() {
+        true => path.join("failed"),
+        false => path.with_extension(format!("failed.{}", settings.package().extension())),
+    }
+}
+
+/// Passes the files in `staging` to `put`, each playlist after the files that it names. Returns their size.
+pub(crate) async fn in_rounds<F: Future<Output = anyhow::Result<()>>>(
+    staging: &Path,
+    put: impl Fn(PathBuf) -> F,
+) -> anyhow::Result<u64> {
+    let mut bytes = 0;
+    let mut rounds: [Vec<PathBuf>; 3] = Default::default();
+    for entry in staging.read_dir()? {
+        let file = entry?.path();
+        bytes += file.metadata()?.len();
+        let is_entry = file.ends_with(MASTER) || file.ends_with(MANIFEST);
+        let round = if is_entry {
+            2
+        } else {
+            usize::from(has_extension(&file, &["m3u8"]))
+        };
+        rounds[round].push(file);
+    }
+    for files in rounds {
+        let moves = stream::iter(files)
+            .map(&put)
+            .buffer_unordered(TRANSFERS_MAX);
+        moves.try_collect::<()>().await?;
+    }
+    Ok(bytes)
+}
+
+/// Like [`check`], for a report.
+pub(crate) fn check_report(source: &Path, file: &Path) -> anyhow::Result<()> {
+    if !has_extension(file, HTML) {
+        bail!("the report is an HTML file; end --report with .html");
+    }
+    check(source, file, HTML, "--report")
 }
 
 /// Checks that a file with one of these extensions can be written to `output`, and that this does not replace the source.
@@ -234,7 +254,7 @@ pub fn check(
     check_directory(source, parent(&target(output)))
 }
 
-fn check_directory(source: &Path, dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn check_directory(source: &Path, dir: &Path) -> anyhow::Result<()> {
     if !dir.is_dir() {
         bail!(
             "the directory {} does not exist; create it first",
@@ -257,7 +277,7 @@ fn check_directory(source: &Path, dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns the media type of a file that the join wrote.
-fn media_type(file: &Path) -> &'static str {
+pub(crate) fn media_type(file: &Path) -> &'static str {
     match file.extension().and_then(OsStr::to_str) {
         Some("mp4" | "m4s") => "video/mp4",
         Some("mkv") => "video/matroska",
@@ -271,7 +291,7 @@ fn media_type(file: &Path) -> &'static str {
     }
 }
 
-fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+pub(crate) fn has_extension(path: &Path, extensions: &[&str]) -> bool {
     let is_known = |it: &OsStr| {
         extensions
             .iter()

@@ -357,6 +357,11 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
     let at = lines.iter().position(|line| line.payload == Made::Extras);
     let at = at.ok_or_else(|| Failure::unreadable("the manifest does not contain the plan"))?;
     let extras = lines.remove(at);
+    if lines.iter().any(|line| line.payload == Made::Extras) {
+        return Err(Failure::unreadable(
+            "the join has received several films; add by = \"input\" to the stage package, or use `transcode run`",
+        ));
+    }
     let mut summary: Summary = read_json(&extras.file(Path::new(SUMMARY_FILE))?)?;
     let renditions = &summary.recipe.renditions;
     let mut parts = Parts::default();
@@ -388,8 +393,7 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
             }
             _ => {
                 return Err(Failure::unreadable(format!(
-                    "the manifest does not continue with chunk {expected}; a film cannot be joined without a job, \
-                     and a run takes only one film"
+                    "the manifest does not continue with chunk {expected}; a film cannot be joined without a job"
                 )));
             }
         }

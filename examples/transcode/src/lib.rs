@@ -3,8 +3,11 @@
 //! A film is one run of the pipeline in `pipeline.toml`. Its first stage cuts the film ([`film::plan`], [`film::split`]),
 //! the second encodes each chunk and audio track ([`film::encode`]), and the third packages the results ([`film::join`]).
 //! For each job, a worker runs `transcode item` ([`item`]). At the end, the film is compared with its source
-//! ([`film::verify`]). [`run`] uses a running queue. [`demo`] starts its own queue nodes and workers, and kills some of them.
+//! ([`film::verify`]). [`run`] uses a running queue, and `batch` does so for many films.
+//! [`demo`] starts its own queue nodes and workers, and kills some of them.
 
+#[doc(hidden)]
+pub mod batch;
 pub mod demo;
 pub mod destination;
 pub mod ffmpeg;

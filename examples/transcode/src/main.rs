@@ -9,12 +9,12 @@ use quorate_work_queue::agent::supervisor;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use transcode::demo::{self, Verdict, bench, family};
+use transcode::demo::{self, Verdict, bench_batch, family};
 use transcode::ffmpeg::{Failure, Tools, Unavailable, tether, tethered_tools, tool};
 use transcode::film::tracks::Selection;
 use transcode::film::{test_film, verify};
 use transcode::job::start::find_film;
-use transcode::{destination, item, report, run, say};
+use transcode::{batch, destination, item, report, say};
 
 /// EX_UNAVAILABLE of sysexits.h: a tool is missing.
 const EXIT_UNAVAILABLE: u8 = 69;
@@ -22,7 +22,7 @@ const EXIT_UNAVAILABLE: u8 = 69;
 /// The nice value of a work item and its ffmpeg.
 const NICE: i32 = 10;
 
-/// Transcode a film in chunks on many workers, while some of them crash
+/// Transcode films in chunks on one host or many, and check each frame
 #[derive(Parser)]
 #[command(version, arg_required_else_help = true)]
 struct Cli {
@@ -32,12 +32,12 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Transcode a film with a running queue
-    Run(run::Options),
+    /// Transcode films and directories, on this host or with a running queue
+    Run(batch::Options),
     /// Start a queue and workers, transcode a film, and kill some of them
     Demo(demo::Options),
-    /// Compare the times of one worker, two workers and one ffmpeg
-    Bench(bench::Options),
+    /// Compare the times for one film and for a batch with those of ffmpeg
+    Bench(bench_batch::Options),
     /// Run one work item: the command of `quorate work transcode -- transcode item`
     Item,
     /// Create the test film, which flashes and beeps once a second
@@ -131,9 +131,11 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
             say::line(report::checks(&checks));
             Ok(Verdict::of(&checks))
         }),
-        Command::Run(options) => with_tools(|tools| until_signalled(run::run(tools, &options))),
+        Command::Run(options) => with_tools(|tools| until_signalled(batch::run(tools, &options))),
         Command::Demo(options) => with_tools(|tools| until_signalled(demo::run(tools, &options))),
-        Command::Bench(options) => with_tools(|tools| until_signalled(bench::run(tools, &options))),
+        Command::Bench(options) => {
+            with_tools(|tools| until_signalled(bench_batch::run(tools, &options)))
+        }
     }
 }
 
@@ -187,11 +189,14 @@ fn until_signalled(work: impl Future<Output = anyhow::Result<Verdict>>) -> anyho
     let outcome = runtime.block_on(async {
         let mut signals = EndSignals::new()?;
         tokio::select! {
-            outcome = work => outcome,
+            // Ctrl-C also ends ffmpeg, which is no failure of its film.
+            biased;
             signal = signals.next() => bail!("ended by signal {}", signal.as_raw()),
+            outcome = work => outcome,
         }
     });
     family::end();
     runtime.shutdown_background();
+    quorate_core::output::flush();
     outcome
 }

@@ -5,6 +5,7 @@ use crate::destination::Destination;
 use crate::ffmpeg::Tools;
 use crate::ffmpeg::streams::Streams;
 use crate::film::settings::{Package, Settings};
+use crate::film::summary::Summary;
 use crate::film::{recipe, test_film, verify};
 use crate::item::Request;
 use crate::job::start::{self, Film, find_film};
@@ -22,13 +23,15 @@ use std::time::{Duration, Instant};
 /// The name of the test film in the current directory.
 const TEST_FILM: &str = "quorate-test-film.mp4";
 /// The time without a worker after which the command says how to start one.
-const ADVICE_DELAY: Duration = Duration::from_secs(3);
+pub(crate) const ADVICE_DELAY: Duration = Duration::from_secs(3);
+pub(crate) const NO_BLOBS: &str =
+    "--blobs (QUORATE_BLOBS) is missing; set it to the blob store of the workers";
 
 /// The options of `transcode run`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
-    /// The result: a file, a directory for segments or several renditions, or s3://, gs:// or az://BUCKET/NAME;
-    /// FILM.quorate.mp4 or FILM.quorate in this directory by default
+    /// The result: a file, a directory for a batch, segments or several renditions, or s3://, gs:// or az://BUCKET/NAME;
+    /// for one film, FILM.quorate.mp4 or FILM.quorate in this directory by default
     #[arg(long, short)]
     pub output: Option<PathBuf>,
     /// The film and its settings
@@ -37,7 +40,7 @@ pub struct Options {
     /// The queue that the workers serve, and the name of the pipeline
     #[arg(long, default_value = "transcode")]
     pub queue: String,
-    /// Start a new run even if this film was transcoded to this place before
+    /// Start a new run even if a film was transcoded to this place before
     #[arg(long)]
     pub again: bool,
     /// Fail if no job completes for this number of seconds
@@ -59,19 +62,40 @@ pub struct Task {
     /// Write a report to this HTML file, and measure the quality of each chunk for it
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
-    /// Do not encode the film with one ffmpeg to compare the times
+    /// Do not encode the film with one ffmpeg to compare the times; a batch never does
     #[arg(long)]
     pub no_compare: bool,
 }
 
+impl Task {
+    /// Returns the settings for a result at this place.
+    pub(crate) fn settings_for(&self, output: &Path) -> Settings {
+        let mut settings = self.settings.clone();
+        settings.measure = self.report.is_some();
+        let is_matroska = (output.extension()).is_some_and(|it| it.eq_ignore_ascii_case("mkv"));
+        settings.package = (settings.package).or(is_matroska.then_some(Package::Mkv));
+        settings
+    }
+}
+
 impl Options {
+    pub(crate) fn film(&self) -> &Path {
+        self.task.film.as_deref().unwrap_or(Path::new(TEST_FILM))
+    }
+
+    pub(crate) fn result(&self) -> PathBuf {
+        self.output.clone().unwrap_or_else(|| {
+            let mut stem = self.film().file_stem().unwrap_or_default().to_owned();
+            stem.push(".quorate");
+            default_output(stem.as_ref(), &self.task.settings)
+        })
+    }
+
     /// Returns the queue and the blob store in the settings, which are those of `quorate`.
     pub fn connect(&self) -> anyhow::Result<(Queue, Blobs)> {
         let settings = runtime::Settings::load(Pattern::WorkQueue, &self.client.values)?;
         let queue = job::connect(&settings.cluster()?)?;
-        let blobs = settings.blobs.context(
-            "--blobs (QUORATE_BLOBS) is missing; set it to the blob store of the workers",
-        )?;
+        let blobs = settings.blobs.context(NO_BLOBS)?;
         Ok((queue, Blobs::open(&blobs.0)?))
     }
 }
@@ -92,18 +116,13 @@ pub async fn transcode(
 ) -> anyhow::Result<Account> {
     let mut teller = Teller::new();
     teller.step("The film");
-    let named = options.task.film.as_deref().unwrap_or(Path::new(TEST_FILM));
+    let named = options.film();
     // An existing test film is reused, because a new one could differ and would be another run.
     if options.task.film.is_none() && !named.exists() {
         let (tools, target) = (tools.clone(), std::path::absolute(named)?);
         blocking(move || test_film::make(&tools, test_film::SECONDS, &target)).await?;
     }
-    let output = options.output.clone().unwrap_or_else(|| {
-        let mut stem = named.file_stem().unwrap_or_default().to_owned();
-        stem.push(".quorate");
-        default_output(stem.as_ref(), &options.task.settings)
-    });
-    let order = Order::new(tools, &options.task, named, &output).await?;
+    let order = Order::new(tools, &options.task, named, &options.result()).await?;
     teller.fact(order.source.display());
     let mut place = order.destination.path().as_os_str().to_owned();
     if options.again {
@@ -169,6 +188,34 @@ pub fn show(teller: &Teller, progress: FilmProgress) {
     teller.set_bar(progress.done, progress.jobs, message);
 }
 
+/// Runs all checks of the result in the directory `result`.
+pub(crate) async fn check(
+    tools: &Tools,
+    source: &Path,
+    result: &Path,
+    summary: &Summary,
+) -> anyhow::Result<verify::Verified> {
+    let (tools, source) = (tools.clone(), source.to_owned());
+    let (result, settings) = (result.to_owned(), summary.recipe.settings.clone());
+    let mut verified = blocking(move || {
+        verify::verify(
+            &tools,
+            &source,
+            &result,
+            &settings.tracks,
+            settings.accept_damage,
+        )
+    })
+    .await?;
+    verified.checks.extend(summary.quality_checks());
+    if summary.recipe.renditions.len() == 1 {
+        for check in &mut verified.checks {
+            check.rendition.clear();
+        }
+    }
+    Ok(verified)
+}
+
 /// A film whose settings and destination were checked.
 pub struct Order {
     tools: Tools,
@@ -190,10 +237,7 @@ impl Order {
         output: &Path,
     ) -> anyhow::Result<Self> {
         let source = find_film(film)?;
-        let mut settings = task.settings.clone();
-        settings.measure = task.report.is_some();
-        let is_matroska = (output.extension()).is_some_and(|it| it.eq_ignore_ascii_case("mkv"));
-        settings.package = (settings.package).or(is_matroska.then_some(Package::Mkv));
+        let settings = task.settings_for(output);
         let destination = Destination::open(&source, output, &settings).await?;
         let report = task.report.as_deref();
         let report = report.map(|file| destination.check_report(&source, file));
@@ -222,24 +266,7 @@ impl Order {
         if let Some(Ok(id)) = summary.join.as_deref().map(str::parse) {
             jobs.extend(film.queue.get(id).await.ok());
         }
-        let (tools, source) = (self.tools.clone(), self.source.clone());
-        let (result, settings) = (staging.path().to_owned(), self.request.settings.clone());
-        let mut verified = blocking(move || {
-            verify::verify(
-                &tools,
-                &source,
-                &result,
-                &settings.tracks,
-                settings.accept_damage,
-            )
-        })
-        .await?;
-        verified.checks.extend(summary.quality_checks());
-        if summary.recipe.renditions.len() == 1 {
-            for check in &mut verified.checks {
-                check.rendition.clear();
-            }
-        }
+        let verified = check(&self.tools, &self.source, staging.path(), &summary).await?;
         let settings = &self.request.settings;
         let destination = match verify::all_passed(&verified.checks) {
             true => self.destination.clone(),

@@ -19,6 +19,26 @@ pub fn escape(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
+/// Formats a time as `4.5 s`, `2:05` or `1:02:05`.
+pub(crate) fn clock(seconds: f64) -> String {
+    let whole = seconds.round() as u64;
+    match whole {
+        ..60 => format!("{} s", (seconds * 10.0).round() / 10.0),
+        60..3600 => format!("{}:{:02}", whole / 60, whole % 60),
+        _ => format!("{}:{:02}:{:02}", whole / 3600, whole / 60 % 60, whole % 60),
+    }
+}
+
+/// Formats a number of bytes.
+pub(crate) fn size(bytes: u64) -> String {
+    match bytes as f64 {
+        bytes @ ..1e6 => format!("{:.0} kB", bytes / 1e3),
+        bytes @ ..1e9 => format!("{:.1} MB", bytes / 1e6),
+        bytes @ ..1e12 => format!("{:.2} GB", bytes / 1e9),
+        bytes => format!("{:.2} TB", bytes / 1e12),
+    }
+}
+
 /// Prints the progress of the work.
 pub struct Teller {
     step: u32,

@@ -177,7 +177,7 @@ async fn time_ffmpeg(
 }
 
 /// Formats the ratios of at least one round, their median, and whether the median meets the aim, if there is one.
-fn judge(mut ratios: Vec<f64>, aim: Option<f64>) -> String {
+pub(super) fn judge(mut ratios: Vec<f64>, aim: Option<f64>) -> String {
     let each = format!("{ratios:.3?}");
     ratios.sort_by(f64::total_cmp);
     let median = f64::midpoint(ratios[(ratios.len() - 1) / 2], ratios[ratios.len() / 2]);
@@ -210,7 +210,7 @@ impl Stopwatch {
 }
 
 /// Returns the processor time of a process and of the children that it has waited for. See proc_pid_stat(5).
-fn processor_s(process: impl std::fmt::Display) -> f64 {
+pub(super) fn processor_s(process: impl std::fmt::Display) -> f64 {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     let (_, fields) = text.rsplit_once(") ").unwrap_or_default();
     let ticks = fields

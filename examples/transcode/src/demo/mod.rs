@@ -7,6 +7,8 @@
 
 pub mod account;
 pub mod bench;
+#[doc(hidden)]
+pub mod bench_batch;
 pub mod cluster;
 pub mod crashes;
 pub mod family;

@@ -267,6 +267,16 @@ pub fn duration_s(tools: &Tools, file: &Path) -> Result<Option<f64>, Failure> {
     Ok(Report::read(tools, file)?.format.duration())
 }
 
+/// Returns [`Streams::read`] and [`duration_s`] from one run of ffprobe.
+pub(crate) fn with_duration_s(
+    tools: &Tools,
+    file: &Path,
+    tracks: &Selection,
+) -> Result<(Streams, Option<f64>), Failure> {
+    let report = Report::read(tools, file)?;
+    Ok((report.streams(file, tracks)?, report.format.duration()))
+}
+
 impl FormatReport {
     fn duration(&self) -> Option<f64> {
         self.duration.as_ref()?.parse().ok()

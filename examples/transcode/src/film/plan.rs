@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 const CHUNKS_AIM: f64 = 30.0;
 /// Limits of the default chunk length in seconds. Shorter chunks reduce the quality, and longer ones repeat more
 /// work if a worker fails.
-const CHUNK_SECONDS: std::ops::RangeInclusive<f64> = 1.0..=10.0;
+pub(crate) const CHUNK_SECONDS: std::ops::RangeInclusive<f64> = 1.0..=10.0;
 /// Maximum number of chunks. Longer films have longer chunks. The list must fit into one argument of ffmpeg.
 const CHUNKS_MAX: f64 = 10_000.0;
 

@@ -80,11 +80,11 @@ impl Recipe {
     }
 }
 
-/// Fails with advice if the settings contradict each other, or if the result would lose a property of the source.
-pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
+/// Fails with advice if the settings contradict each other.
+pub(crate) fn check_settings(settings: &Settings) -> Result<(), Failure> {
     let refuse = |reason: String| Err(Failure::Unreadable(reason));
     let (codec, ladder) = (settings.codec, &settings.ladder);
-    let (name, (_, crf_max), side_min) = (codec.name(), codec.crf(), codec.side_min());
+    let (name, (_, crf_max)) = (codec.name(), codec.crf());
     let sizes: BTreeSet<u32> = ladder.iter().map(|rung| rung.lines).collect();
     if sizes.len() < ladder.len() || sizes.len() > RUNGS_MAX {
         return refuse(format!("--ladder takes up to {RUNGS_MAX} different sizes"));
@@ -95,6 +95,15 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
     if settings.crf.is_some_and(|crf| crf > crf_max) {
         return refuse(format!("the highest --crf of {name} is {crf_max}"));
     }
+    Ok(())
+}
+
+/// Fails with advice if the settings contradict each other, or if the result would lose a property of the source.
+pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
+    check_settings(settings)?;
+    let refuse = |reason: String| Err(Failure::Unreadable(reason));
+    let codec = settings.codec;
+    let (name, side_min) = (codec.name(), codec.side_min());
     let renditions = ladder::renditions(&streams.video, settings);
     if let Some(small) = (renditions.iter()).find(|it| it.width.min(it.height) < side_min) {
         return refuse(format!(

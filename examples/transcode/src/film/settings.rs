@@ -46,7 +46,8 @@ pub struct Settings {
     /// Threads of one chunk's encoder; 0 lets the encoder take all cores
     #[arg(long, default_value_t = 1)]
     pub threads: u32,
-    /// Least length of a chunk in seconds; by default a 30th of the film, between 1 and 10, and less at its end
+    /// Least length of a chunk in seconds; by default between 1 and 10: a 30th of the film and less at its end, or in a
+    /// local batch the share of one core
     #[arg(long)]
     pub chunk_seconds: Option<u32>,
     /// Start chunks at scene cuts where possible, and not only at key frames; this decodes the source before the split

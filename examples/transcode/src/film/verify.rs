@@ -34,6 +34,9 @@ const AREA_SIDE_MIN: usize = 16;
 const COLOR_DIFFERENCE_MAX: f64 = 6.0;
 /// Values up to this one are dark, and those as far from white are bright.
 const DARK_MAX: u8 = 48;
+/// The check of the source, and its text if no part is left out.
+const COMPLETE: &str = "source is complete";
+const INTACT: &str = "no sign of damage";
 
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +73,21 @@ impl Check {
 /// Returns whether no check failed.
 pub fn all_passed(checks: &[Check]) -> bool {
     checks.iter().all(|check| check.passed != Some(false))
+}
+
+/// Whether the checks have passed only because damage is accepted.
+pub(crate) fn accepts_damage(checks: &[Check]) -> bool {
+    checks
+        .iter()
+        .any(|it| it.name == COMPLETE && it.passed.is_none())
+}
+
+/// Returns a sentence if the result lacks a part of the source.
+pub(crate) fn source_note(checks: &[Check]) -> Option<String> {
+    let check = checks
+        .iter()
+        .find(|it| it.name == COMPLETE && it.seen != INTACT)?;
+    Some(format!("The source is incomplete ({}).", check.seen))
 }
 
 /// The checks of a film, and the time for which they decoded.
@@ -258,7 +276,7 @@ fn compare(
 }
 
 fn complete(source: &Contents, accept_damage: bool) -> Check {
-    let name = "source is complete";
+    let name = COMPLETE;
     let damage = source.damage.join("; ");
     match (source.damage.is_empty(), accept_damage) {
         (true, _) if source.skipped_s > END_TOLERANCE_S => Check::new(
@@ -269,7 +287,7 @@ fn complete(source: &Contents, accept_damage: bool) -> Check {
                 source.skipped_s
             ),
         ),
-        (true, _) => Check::new(name, true, "no sign of damage".to_owned()),
+        (true, _) => Check::new(name, true, INTACT.to_owned()),
         (false, true) => Check::not_applicable(name, &format!("accepted: {damage}")),
         (false, false) => Check::new(name, false, damage),
     }

@@ -24,9 +24,22 @@ pub fn measure(
     source: &Path,
     threads: u32,
 ) -> Result<f64, Failure> {
+    let share = excerpt_s(summary).map_or(1.0, |excerpt_s| excerpt_s / summary.length_s());
+    let began = Instant::now();
+    encode(tools, summary, source, threads, share)?;
+    Ok(began.elapsed().as_secs_f64() / share)
+}
+
+/// Encodes this share of a film, from its start.
+pub(crate) fn encode(
+    tools: &Tools,
+    summary: &Summary,
+    source: &Path,
+    threads: u32,
+    share: f64,
+) -> Result<(), Failure> {
     let (plan, mut recipe) = (&summary.plan, summary.recipe.clone());
     recipe.settings.threads = threads;
-    let share = excerpt_s(summary).map_or(1.0, |excerpt_s| excerpt_s / summary.length_s());
     let first = plan.chunks.first();
     let whole = Chunk {
         frames: (f64::from(plan.frames) * share).ceil() as u32,
@@ -43,7 +56,7 @@ pub fn measure(
     let renditions = recipe.renditions.iter();
     let outputs: Vec<_> = (renditions.map(|it| (it, codec::rate(&recipe, it, 0)))).collect();
     let end_s = whole.first_s() + summary.length_s() * share;
-    let (scratch, began) = (tool::scratch()?, Instant::now());
+    let scratch = tool::scratch()?;
     encoder.encode(&outputs, scratch.path(), |command| {
         for track in &plan.streams.audio {
             let kbps = encode::audio_kbps(recipe.settings.audio_kbps, track.channels);
@@ -52,6 +65,5 @@ pub fn measure(
                 .args(["-af", &format!("atrim=end={end_s}"), "-c:a", "aac"])
                 .args(["-b:a", &format!("{kbps}k"), "-f", "null", "-"]);
         }
-    })?;
-    Ok(began.elapsed().as_secs_f64() / share)
+    })
 }

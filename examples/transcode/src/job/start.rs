@@ -7,7 +7,7 @@ use crate::ffmpeg::Failure;
 use crate::film::settings::Settings;
 use crate::item::Request;
 use anyhow::Context as _;
-use quorate_work_queue::{Code, NewRun, PipelineSpec, Queue, Run, RunState};
+use quorate_work_queue::{Blob, Code, NewRun, PipelineSpec, Queue, Run, RunState};
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
 
@@ -49,7 +49,20 @@ pub async fn start(
     request: &Request,
     place: &[u8],
 ) -> anyhow::Result<Film> {
-    define(queue, name).await?;
+    Ok(start_in(queue, (name, name), source, request, place)
+        .await?
+        .0)
+}
+
+/// Like [`start`], for a pipeline whose queue has another name. Also returns the copy of the source.
+pub(crate) async fn start_in(
+    queue: &Queue,
+    (pipeline, name): (&str, &str),
+    source: &Path,
+    request: &Request,
+    place: &[u8],
+) -> anyhow::Result<(Film, Blob)> {
+    define(queue, pipeline, name).await?;
     // The name of a film can contain bytes that the name of a blob cannot.
     let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
     let extension = source.extension().and_then(|it| it.to_str());
@@ -59,33 +72,36 @@ pub async fn start(
     let blob = queue.upload(&link).await?;
     let key = key(&blob.sha256, place, &request.settings)?;
     let mut item = queue.item(request).await?;
-    item.inputs.push(blob);
+    item.inputs.push(blob.clone());
     item.labels.push((LABEL.into(), key.as_str().into()));
     let mut new = NewRun::new(vec![item]);
     new.key = Some(key.as_str().into());
     // The key covers everything that changes the film.
     new.fingerprint = Some(0);
-    let run = queue.start_run(name, new).await?;
+    let run = queue.start_run(pipeline, new).await?;
     if run.view().await?.state == RunState::Held {
         run.retry().await?;
     }
-    Ok(Film {
+    let film = Film {
         queue: queue.clone(),
         name: name.to_owned(),
         key,
         run,
-    })
+    };
+    Ok((film, blob))
 }
 
 /// Stores the pipeline unless it exists, so that an operator can change it, for example to require resources.
-async fn define(queue: &Queue, name: &str) -> anyhow::Result<()> {
+async fn define(queue: &Queue, name: &str, queue_name: &str) -> anyhow::Result<()> {
     match queue.pipeline(name, None).await {
         Err(error) if error.code == Code::NotFound => {}
         found => return Ok(found.map(drop)?),
     }
     let mut spec = PipelineSpec::from_toml(include_str!("../../pipeline.toml"))?;
     for stage in &mut spec.stages {
-        stage.queue = Some(name.parse()?);
+        stage.queue = Some(queue_name.parse()?);
+        // Each run has one film, and a cluster below machine level 3 would reject this.
+        stage.by = None;
     }
     let stored = queue.put_pipeline(name, spec).await;
     stored.with_context(|| format!("cannot create the pipeline {name}"))

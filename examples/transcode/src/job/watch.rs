@@ -41,6 +41,11 @@ impl FilmProgress {
     }
 }
 
+/// Returns how to start workers for a queue.
+pub(crate) fn worker_advice(queue: &str) -> String {
+    format!("start workers with: quorate work {queue} -- transcode item")
+}
+
 impl Film {
     /// Reads the state once. Fails if the run cannot complete.
     pub async fn progress(&self) -> anyhow::Result<FilmProgress> {
@@ -104,10 +109,7 @@ impl Film {
 
     /// Returns the advice for a run without workers.
     pub fn worker_advice(&self) -> String {
-        format!(
-            "start workers with: quorate work {} -- transcode item",
-            self.name
-        )
+        worker_advice(&self.name)
     }
 
     /// Copies the files of a completed run to `dir`, and returns its summary.

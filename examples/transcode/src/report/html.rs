@@ -1,6 +1,6 @@
 //! The report of a film as one HTML file without scripts or links, which can be sent by mail.
 
-use super::plot::{self, Span, clock};
+use super::plot::{self, Span};
 use super::{Account, outcome_name};
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
@@ -10,12 +10,14 @@ use crate::film::summary::Summary;
 use crate::film::tracks::Track;
 use crate::film::verify::Check;
 use crate::job::history::{self, Kind};
-use crate::say::escape;
+use crate::say::{clock, escape, size};
 use base64::Engine as _;
 use quorate_work_queue::machine::{Attempt, AttemptOutcome, JobView};
 use std::collections::BTreeMap;
 use std::path::Path;
 
+/// The text by which a report is recognized.
+pub(super) const SIGNATURE: &str = "<footer>Made by Quorate transcode";
 /// The number of pictures at the top.
 const PICTURES: usize = 5;
 /// Maximum number of failed attempts in the table. The plot shows all.
@@ -60,16 +62,21 @@ pub fn write(tools: &Tools, account: &Account, file: &Path) -> Result<(), Failur
         attempts(&account.jobs),
         checks(&account.checks),
     ];
-    let html = format!(
+    let html = page(&title, &body, " Point at a plot to see its values.");
+    std::fs::write(file, html).map_err(cannot("write", file))
+}
+
+/// The arguments are HTML.
+pub(super) fn page(title: &str, body: &[String], footer: &str) -> String {
+    format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n\
          <title>{title}: transcoding report</title>\n<style>\n{}</style>\n{}\n\
-         <footer>Made by Quorate transcode {}. Point at a plot to see its values.</footer></html>\n",
+         {SIGNATURE} {}.{footer}</footer></html>\n",
         include_str!("style.css"),
         body.join("\n"),
         env!("CARGO_PKG_VERSION")
-    );
-    std::fs::write(file, html).map_err(cannot("write", file))
+    )
 }
 
 fn source(name: &str, summary: &Summary) -> String {
@@ -134,9 +141,15 @@ fn figures(account: &Account) -> String {
             format!("{:.2}×", length_s / took_s.max(1e-3)),
         ),
     ];
-    let figures =
-        figures.map(|(name, value)| format!("<div><dt>{name}</dt><dd>{value}</dd></div>"));
-    format!("<dl>{}</dl>", figures.concat())
+    cards(&figures)
+}
+
+/// Shows names with their values.
+pub(super) fn cards(figures: &[(String, String)]) -> String {
+    let figures = figures
+        .iter()
+        .map(|(name, value)| format!("<div><dt>{name}</dt><dd>{value}</dd></div>"));
+    format!("<dl>{}</dl>", String::from_iter(figures))
 }
 
 fn renditions(summary: &Summary) -> String {
@@ -348,12 +361,12 @@ fn checks(checks: &[Check]) -> String {
     section("Checks", text, &table(&["Check", "", "", "Measured"], rows))
 }
 
-fn section(heading: &str, text: &str, content: &str) -> String {
+pub(super) fn section(heading: &str, text: &str, content: &str) -> String {
     format!("<section><h2>{heading}</h2><p>{text}</p>{content}</section>")
 }
 
 /// The cells are HTML.
-fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub(super) fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let rows: String = (rows.map(|row| format!("<tr><td>{}", row.join("<td>")))).collect();
     format!("<table><tr><th>{}{rows}</table>", head.join("<th>"))
 }
@@ -361,12 +374,4 @@ fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
 /// Returns an entry of a legend.
 fn key(class: &str, name: &str) -> String {
     format!(r#"<i class="{class}">{name}</i>"#)
-}
-
-fn size(bytes: u64) -> String {
-    match bytes as f64 {
-        bytes @ ..1e6 => format!("{:.0} kB", bytes / 1e3),
-        bytes @ ..1e9 => format!("{:.1} MB", bytes / 1e6),
-        bytes => format!("{:.2} GB", bytes / 1e9),
-    }
 }

@@ -1,5 +1,6 @@
 //! The final report of a film: jobs, attempts, times, and checks. This module has the tables for the terminal.
 
+pub(crate) mod batch;
 pub mod html;
 mod plot;
 

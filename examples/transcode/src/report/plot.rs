@@ -1,6 +1,6 @@
 //! Plots as inline SVG. Their colors are the classes of `style.css`.
 
-use crate::say::escape;
+use crate::say::{clock, escape};
 
 /// The width of every plot.
 const WIDTH: f64 = 960.0;
@@ -101,16 +101,6 @@ pub(super) fn bars(name: &str, rows: &[([String; 2], Vec<Span>)]) -> String {
         top += lines.len() as f64 * ROW;
     }
     frame(name, top + 24.0, &(time_axis(end_s, x, top) + &svg))
-}
-
-/// Formats a time as `4.5 s`, `2:05` or `1:02:05`.
-pub(super) fn clock(seconds: f64) -> String {
-    let whole = seconds.round() as u64;
-    match whole {
-        ..60 => format!("{} s", (seconds * 10.0).round() / 10.0),
-        60..3600 => format!("{}:{:02}", whole / 60, whole % 60),
-        _ => format!("{}:{:02}:{:02}", whole / 3600, whole / 60 % 60, whole % 60),
-    }
 }
 
 fn time_axis(end_s: f64, x: impl Fn(f64) -> f64, bottom: f64) -> String {

@@ -1,0 +1,192 @@
+//! Takes one film of a batch from its source to its result.
+
+use super::decide::Task;
+use super::engine::Engine;
+use super::file::{Content, File, shown};
+use super::record::Record;
+use super::tally::{Facts, State};
+use super::{Batch, is_refusal, local, refusal};
+use crate::destination::check_directory;
+use crate::film::plan::CHUNK_SECONDS;
+use crate::film::recipe;
+use crate::film::summary::Summary;
+use crate::film::verify::{self, Check};
+use crate::item::Request;
+use crate::job::start::Film;
+use crate::run;
+use anyhow::Context as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+impl Batch<'_> {
+    /// Shows the outcome of the film on the screen. Fails only if the other films cannot continue either.
+    pub(super) async fn transcode(
+        &self,
+        engine: &Engine<'_>,
+        task: &Task<'_>,
+    ) -> anyhow::Result<()> {
+        let (mut film, mut _room) = (None, None);
+        let outcome = Box::pin(async {
+            _room = engine.reserve(&task.key, task.source.size()?).await?;
+            self.encode(engine, task, &mut film).await
+        })
+        .await;
+        let can_continue = outcome.as_ref().is_err_and(|it| !is_refusal(it));
+        self.screen.end(
+            task.at,
+            outcome.map_or_else(|it| State::failed(&it), State::Done),
+        );
+        engine.end(&task.key, film.as_ref(), can_continue).await
+    }
+
+    /// Sets `started` as soon as the film has a run.
+    async fn encode(
+        &self,
+        engine: &Engine<'_>,
+        task: &Task<'_>,
+        started: &mut Option<Film>,
+    ) -> anyhow::Result<Facts> {
+        self.screen.step(task.at, "copying");
+        let (download, staging) = (self.output.scratch()?, self.output.scratch()?);
+        let version = task.source.version();
+        let source = self.on_disk(task.source, download.path()).await?;
+        check_directory(&source, staging.path())?;
+        let request = self.request(task, &source).await;
+        let (film, copy) = engine.start(&task.key, &source, &request).await?;
+        let film = started.insert(film);
+        let mut content = Content {
+            size: copy.size,
+            sha256: copy.sha256.to_string(),
+            version,
+        };
+        let checked = async {
+            // The film can wait for others, so the screen applies the patience to the whole batch.
+            film.follow(Duration::MAX, |it| self.screen.progress(task.at, it))
+                .await?;
+            self.screen.step(task.at, "checking");
+            let summary = film.fetch(engine.blobs(), staging.path()).await?;
+            let checks = match self.options.skips_checks {
+                true => Vec::new(),
+                false => {
+                    run::check(self.tools, &source, staging.path(), &summary)
+                        .await?
+                        .checks
+                }
+            };
+            anyhow::Ok((summary, checks))
+        };
+        let checked = checked.await;
+        if !task.source.has(&mut content).await? {
+            return Err(refusal(
+                "the film has changed while it was transcoded; repeat the command once nothing writes to it",
+            ));
+        }
+        self.screen.step(task.at, "delivering");
+        let (reason, result) = match checked {
+            Ok((summary, checks)) if verify::all_passed(&checks) => {
+                return self
+                    .deliver(task, content, (&summary, &checks), staging.path())
+                    .await;
+            }
+            Ok((_, checks)) => (failed_checks(&checks), Some(staging.path())),
+            Err(error) if is_refusal(&error) => (format!("{error:#}"), None),
+            Err(error) => return Err(error),
+        };
+        Err(refusal(self.remember(task, content, reason, result).await?))
+    }
+
+    /// Each chunk costs a start of ffmpeg and a key frame, so on one host, a short film has only one for each core.
+    async fn request(&self, task: &Task<'_>, source: &Path) -> Request {
+        let mut settings = self.settings.clone();
+        if self.options.local && settings.chunk_seconds.is_none() {
+            let extent = match task.source {
+                File::Local(_) => task.extent,
+                File::Object(..) => self.probe(source).await.unwrap_or_default(),
+            };
+            let seconds = extent.map(|it| (it.length_s / local::cores() as f64).ceil());
+            settings.chunk_seconds =
+                seconds.map(|it| it.clamp(*CHUNK_SECONDS.start(), *CHUNK_SECONDS.end()) as u32);
+        }
+        Request {
+            settings,
+            spoil: None,
+        }
+    }
+
+    /// Returns the path of a source. One in a bucket is copied to `dir`, because the checks read it.
+    async fn on_disk(&self, source: &File, dir: &Path) -> anyhow::Result<PathBuf> {
+        let File::Object(bucket, entry) = source else {
+            return Ok(source.location());
+        };
+        let extension = Path::new(&entry.name).extension().unwrap_or_default();
+        let copy = dir.join("source").with_extension(extension);
+        let file = std::fs::File::create(&copy)
+            .with_context(|| format!("cannot write {}", shown(&copy)))?;
+        bucket.copy_entry(entry, file).await?;
+        Ok(copy)
+    }
+
+    async fn deliver(
+        &self,
+        task: &Task<'_>,
+        content: Content,
+        (summary, checks): (&Summary, &[Check]),
+        dir: &Path,
+    ) -> anyhow::Result<Facts> {
+        let sizes = dir.read_dir()?.map(|it| anyhow::Ok(it?.metadata()?.len()));
+        let facts = Facts::new(summary, checks, sizes.sum::<anyhow::Result<u64>>()?);
+        let mut settings = self.settings.clone();
+        settings.tracks.drop = recipe::lost_properties(&summary.plan.streams, &settings);
+        settings.accept_damage = verify::accepts_damage(checks);
+        let record = Record::new(task.source, content, settings, Ok(facts.clone()));
+        self.output.deliver(&task.good, record, dir).await?;
+        if let Err(error) = self.output.remove(&task.failed).await {
+            self.screen.line(format_args!(
+                "An earlier result that failed stays: {error:#}"
+            ));
+        }
+        Ok(facts)
+    }
+
+    /// Records a failure that the film causes, so that the next command does not encode it again. Keeps the files in `result`, and
+    /// returns the reason with their place.
+    async fn remember(
+        &self,
+        task: &Task<'_>,
+        content: Content,
+        mut reason: String,
+        result: Option<&Path>,
+    ) -> anyhow::Result<String> {
+        let record = Record::new(
+            task.source,
+            content,
+            self.settings.clone(),
+            Err(reason.clone()),
+        );
+        if let Some(dir) = result {
+            let place = shown(&self.output.root().join(&task.failed.name));
+            match self.output.deliver(&task.failed, record.clone(), dir).await {
+                Ok(()) => return Ok(format!("{reason}\nThe result is kept as {place}.")),
+                Err(error) => reason += &format!("\nThe result cannot be kept: {error:#}"),
+            }
+        }
+        let nothing = self.output.scratch()?;
+        let recorded = self
+            .output
+            .deliver(&task.failed, record, nothing.path())
+            .await;
+        recorded.context(reason.clone())?;
+        Ok(reason)
+    }
+}
+
+fn failed_checks(checks: &[Check]) -> String {
+    let failed = checks
+        .iter()
+        .filter(|it| it.passed == Some(false))
+        .map(|it| {
+            let name = format!("{} {}", it.name, it.rendition);
+            format!("the check `{}` failed: {}", name.trim_end(), it.seen)
+        });
+    Vec::from_iter(failed).join("\n")
+}

@@ -1,0 +1,258 @@
+//! The queue and the worker of `--local`, which run in this process.
+//!
+//! Each output has its own state below `.quorate/transcode/`. Each film has its own pipeline there, because the queue frees the
+//! files of a pipeline only as a whole. All films share one queue.
+
+use super::file::{from_here, short_hash, shown};
+use crate::ffmpeg::tether;
+use crate::job::start::Film;
+use crate::say;
+use anyhow::{Context as _, anyhow, ensure};
+use quorate_core::log::LogError;
+use quorate_core::text::count;
+use quorate_work_queue::agent::{self, DisplayMode, JobExecutor};
+use quorate_work_queue::{
+    Blob, Blobs, CancellationToken, Code, Error, Queue, RunId, StartError, local,
+};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::{Mutex, RwLock};
+
+/// At the end of a split, the source and its chunks are both in the store and in the directory of the worker.
+const COPIES: u64 = 4;
+/// The replica accepts new jobs only while this much is free, or a quarter of a small disk.
+const REPLICA_BYTES: u64 = 300 << 20;
+/// The time between two looks at the free space.
+const SPACE_INTERVAL: Duration = Duration::from_millis(100);
+/// The time in which the commands of the worker end.
+const STOP_MAX: Duration = Duration::from_secs(2);
+/// The time limit of a request. A sync of the log can wait for the copy of a large film.
+const REQUEST_MAX: Duration = Duration::from_secs(600);
+
+pub(super) struct Local {
+    dir: PathBuf,
+    pub(super) queue: Queue,
+    pub(super) blobs: Blobs,
+    /// The films that an earlier command has begun.
+    begun: BTreeSet<String>,
+    /// Uploads hold it until a run refers to their file, because the cleanup has no keep time here.
+    uploads: RwLock<()>,
+    /// The space that the films in progress may still take.
+    reserved: Cell<u64>,
+    /// Films get space in their order, so that small ones do not keep a large one waiting.
+    admission: Mutex<()>,
+}
+
+/// The space of one film, until it is dropped.
+pub(super) struct Room<'a>(&'a Cell<u64>, u64);
+
+impl Drop for Room<'_> {
+    fn drop(&mut self) {
+        self.0.update(|it| it - self.1);
+    }
+}
+
+pub(super) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Returns the directory of the state for an output.
+pub(super) fn directory(output: &Path) -> std::io::Result<PathBuf> {
+    let hash = short_hash(from_here(output).as_os_str().as_encoded_bytes());
+    std::path::absolute(Path::new(local::DIR).join("transcode").join(hash))
+}
+
+impl Local {
+    /// Opens or creates a state, and discards its films except those with the `wanted` keys.
+    pub(super) async fn open(
+        dir: PathBuf,
+        wanted: &BTreeSet<&str>,
+        note: impl Fn(String),
+    ) -> anyhow::Result<Self> {
+        local::create(&dir).with_context(|| {
+            format!(
+                "cannot write to {} in this directory; run the command in another one",
+                local::DIR
+            )
+        })?;
+        let queue = Box::pin(local::start(&dir)).await.map_err(|error| match error {
+            StartError::Log(LogError::InUse { owner, .. }) => {
+                anyhow!("the output is in use by another `transcode run`{owner}; wait until it ends, or stop it")
+            }
+            error => anyhow!("{error}\nIf you delete {}, only the chunks of unfinished films are lost.", shown(&dir)),
+        })?;
+        local::recover(&queue, &dir).await?;
+        let blobs = Blobs::open(&local::file_url(&dir.join("blobs")))?;
+        let keys = queue
+            .pipelines()
+            .await?
+            .into_iter()
+            .map(|it| it.name.to_string());
+        let (begun, others): (BTreeSet<_>, _) = keys.partition(|it| wanted.contains(&**it));
+        let this = Self {
+            dir,
+            queue: queue.blobs(blobs.clone()).timeout(REQUEST_MAX),
+            blobs,
+            begun,
+            uploads: RwLock::default(),
+            reserved: Cell::default(),
+            admission: Mutex::default(),
+        };
+        for key in &others {
+            this.remove(key).await?;
+        }
+        this.collect().await?;
+        for (verb, keys, rest) in [
+            ("Continuing", &this.begun, ""),
+            (
+                "Discarding the chunks of",
+                &others,
+                ", which this one does not need",
+            ),
+        ] {
+            if !keys.is_empty() {
+                note(format!(
+                    "{verb} {} of an earlier command{rest}",
+                    count(keys.len() as u64, "film")
+                ));
+            }
+        }
+        Ok(this)
+    }
+
+    pub(super) fn has_begun(&self, key: &str) -> bool {
+        self.begun.contains(key)
+    }
+
+    /// Runs the jobs of the queue `name` until `work` ends. Then it removes the state, unless a film is left in it.
+    pub(super) async fn serve<T>(
+        &self,
+        name: &str,
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        let stop = CancellationToken::new();
+        let worker = async {
+            let ended = Box::pin(agent::run(&self.queue, self.worker(name)?, stop.clone())).await;
+            ended.context(
+                "the worker cannot run in this directory; run the command in one on a local disk",
+            )
+        };
+        let work = async {
+            let _stop = stop.drop_guard_ref();
+            Ok(work.await)
+        };
+        let (_, outcome) = tokio::try_join!(worker, work)?;
+        let is_empty = self.queue.pipelines().await.is_ok_and(|it| it.is_empty());
+        self.queue.shutdown().await;
+        if is_empty {
+            // A part of a log would be taken for damage.
+            let _best_effort = fs::rename(self.dir.join("log"), self.dir.join("tmp/log"))
+                .and_then(|()| fs::remove_dir_all(&self.dir));
+            let _unless_used = self
+                .dir
+                .ancestors()
+                .skip(1)
+                .take(2)
+                .try_for_each(fs::remove_dir);
+        }
+        outcome
+    }
+
+    fn worker(&self, name: &str) -> anyhow::Result<agent::Config> {
+        // A killed command leaves its temporary files.
+        let temporary = self.dir.join("tmp");
+        let _absent = fs::remove_dir_all(&temporary);
+        fs::create_dir_all(&temporary)?;
+        let command = vec![tether::this_binary()?.into(), "item".into()];
+        let mut config = agent::Config::new(name, JobExecutor::Command(command));
+        (config.worker, config.slots) = (local::WORKER.to_owned(), cores());
+        config.work_dir = self.dir.join("work");
+        // The ffmpeg of the user may need variables such as LD_LIBRARY_PATH.
+        let inherited =
+            std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"WORK_"));
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::join_paths(std::env::split_paths(&path).flat_map(std::path::absolute))
+            .unwrap_or(path);
+        config.env = Vec::from_iter(
+            inherited.chain([("PATH".into(), path), ("TMPDIR".into(), temporary.into())]),
+        );
+        config.blobs = Some(local::file_url(&self.dir.join("blobs")));
+        (config.drain, config.display) = (STOP_MAX, DisplayMode::Off);
+        Ok(config)
+    }
+
+    /// Waits until the other films leave room for the copies of a source with this size. Fails if it does not fit alone.
+    pub(super) async fn reserve(&self, key: &str, bytes: u64) -> anyhow::Result<Room<'_>> {
+        let (_turn, copies) = (self.admission.lock().await, bytes.saturating_mul(COPIES));
+        loop {
+            let disk = rustix::fs::statvfs(&self.dir)?;
+            let [free, all] =
+                [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
+            let needed = copies.saturating_add(REPLICA_BYTES.min(all / 4));
+            // Some file systems do not report their size.
+            if all == 0 || self.has_begun(key) || free.saturating_sub(self.reserved.get()) >= needed
+            {
+                self.reserved.update(|it| it + copies);
+                return Ok(Room(&self.reserved, copies));
+            }
+            ensure!(
+                self.reserved.get() > 0,
+                "the film needs {} of free space for {} in this directory, which has {}; free some, or run the command in a directory on another disk",
+                say::size(needed),
+                local::DIR,
+                say::size(free)
+            );
+            tokio::time::sleep(SPACE_INTERVAL).await;
+        }
+    }
+
+    /// Awaits the start of a film, and cancels the run of an earlier content of its source.
+    pub(super) async fn add(
+        &self,
+        key: &str,
+        start: impl Future<Output = anyhow::Result<(Film, Blob)>>,
+    ) -> anyhow::Result<(Film, Blob)> {
+        let _uploading = self.uploads.read().await;
+        let (film, copy) = start.await?;
+        self.cancel(key, Some(film.run.id())).await?;
+        Ok((film, copy))
+    }
+
+    /// Deletes all copies of a film.
+    pub(super) async fn free(&self, key: &str) -> Result<(), Error> {
+        match self.remove(key).await {
+            Err(error) if error.code != Code::NotFound => Err(error),
+            _ => self.collect().await,
+        }
+    }
+
+    async fn remove(&self, key: &str) -> Result<(), Error> {
+        self.cancel(key, None).await?;
+        self.queue.clean_pipeline(key).await?;
+        self.queue.delete_pipeline(key).await
+    }
+
+    async fn cancel(&self, key: &str, except: Option<RunId>) -> Result<(), Error> {
+        for view in self.queue.runs(key, usize::MAX).await? {
+            let run = self.queue.open_run(key, view.id)?;
+            if !view.state.is_final() && Some(view.id) != except {
+                // The run may have completed meanwhile.
+                if let Err(error) = run.cancel().await
+                    && !run.view().await?.state.is_final()
+                {
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn collect(&self) -> Result<(), Error> {
+        local::finish_sweeps(&self.queue).await?;
+        let _no_upload = self.uploads.write().await;
+        self.queue.collect_blobs(false).await.map(drop)
+    }
+}

@@ -1,0 +1,155 @@
+//! `transcode run` for many films. The result of each film has a record in the output, so the same command can be repeated at
+//! any time, and does only what is missing.
+//!
+//! The command finds the films (`scan`), names their results (`names`), and decides which need work (`decide`). Each of those
+//! becomes one run (`film`) on a cluster or in this process (`engine`), and is delivered to the `output`.
+
+mod decide;
+mod engine;
+mod file;
+mod film;
+mod local;
+mod names;
+mod options;
+mod output;
+mod record;
+pub(crate) mod scan;
+mod screen;
+mod single;
+pub(crate) mod tally;
+
+pub use options::Options;
+
+use crate::demo::Verdict;
+use crate::ffmpeg::{Failure, Tools};
+use crate::film::recipe;
+use crate::film::settings::Settings;
+use crate::{report, say};
+use decide::Task;
+use engine::Engine;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use local::Local;
+use output::Output;
+use scan::Source;
+use screen::Screen;
+use std::time::{Duration, Instant};
+use tally::{Row, Tally};
+
+/// What all films of a command share.
+struct Batch<'a> {
+    tools: &'a Tools,
+    options: &'a Options,
+    settings: Settings,
+    output: Output,
+    screen: Screen,
+}
+
+/// Runs `transcode run`, for one film or for a batch.
+pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
+    options.log_problems()?;
+    match options.is_batch() {
+        true => Box::pin(run_batch(tools, options)).await,
+        false => Box::pin(single::run(tools, options)).await,
+    }
+}
+
+async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
+    let (began, settings) = (Instant::now(), options.settings());
+    recipe::check_settings(&settings)?;
+    let mut output = Output::open(options.directory()?, &settings)?;
+    let found = scan::scan(&options.inputs(), output.root()).await?;
+    names::check_apart(&found, output.root(), &settings)?;
+    names::check_distinct(&found.sources, &settings, false)?;
+    let report = options.one.task.report.as_deref();
+    let mut cluster = None;
+    if !options.dry_run {
+        if !options.local {
+            cluster = Some(Engine::connect(&options.one).await?);
+        }
+        output.claim().await?;
+        names::check_distinct(&found.sources, &settings, output.ignores_case())?;
+        report.map(report::batch::check).transpose()?;
+    }
+    found.notes().for_each(say::line);
+    let batch = Batch {
+        tools,
+        options,
+        settings,
+        output,
+        screen: Screen::new(found.sources.len(), options.dry_run),
+    };
+    let tasks = batch.decide_all(&found.sources).await;
+    let worked = match cluster {
+        _ if options.dry_run => Ok(()),
+        Some(engine) => batch.work(&engine, tasks).await,
+        None => batch.work_locally(tasks).await,
+    };
+    let tally = Tally {
+        rows: batch.screen.finish(),
+        others: found.others.values().sum(),
+        took: began.elapsed(),
+    };
+    if options.dry_run {
+        say::line(tally.forecast());
+        return Ok(Verdict::Passed);
+    }
+    say::line(tally.summary());
+    if let Some(file) = report {
+        report::batch::write(&tally, &batch.settings, file)?;
+    }
+    worked?;
+    Ok(match tally.rows.iter().any(Row::has_failed) {
+        true => Verdict::Failed,
+        false => Verdict::Passed,
+    })
+}
+
+impl Batch<'_> {
+    /// Adds each film to the screen, and returns those that need work.
+    async fn decide_all<'a>(&self, sources: &'a [Source]) -> Vec<Task<'a>> {
+        let decisions =
+            stream::iter(sources.iter().enumerate()).map(|(at, it)| self.decide(at, it));
+        let mut decisions = decisions.buffered(decide::AT_ONCE);
+        let mut tasks = Vec::new();
+        while let Some((row, task)) = decisions.next().await {
+            self.screen.add(row);
+            tasks.extend(task);
+        }
+        tasks
+    }
+
+    async fn work_locally(&self, mut tasks: Vec<Task<'_>>) -> anyhow::Result<()> {
+        let dir = local::directory(self.output.root())?;
+        if tasks.is_empty() && !dir.exists() {
+            return Ok(());
+        }
+        let wanted = tasks.iter().map(|it| it.key.as_str()).collect();
+        let local = Local::open(dir, &wanted, |note| self.screen.line(note)).await?;
+        // The worker continues these films at once.
+        tasks.sort_by_key(|it| !local.has_begun(&it.key));
+        let name = &self.options.one.queue;
+        let engine = Engine::local(&local, name, self.options.films_at_once());
+        local.serve(name, Box::pin(self.work(&engine, tasks))).await
+    }
+
+    /// Transcodes the films. It fails only if no film can continue.
+    async fn work(&self, engine: &Engine<'_>, tasks: Vec<Task<'_>>) -> anyhow::Result<()> {
+        let films = stream::iter(&tasks).map(|task| self.transcode(engine, task));
+        let films = films.buffer_unordered(self.options.films_at_once());
+        let patience = Duration::from_secs(self.options.one.patience);
+        tokio::select! {
+            ended = films.try_collect() => ended,
+            stalled = self.screen.watch(patience, engine.advice()) => Err(stalled),
+        }
+    }
+}
+
+/// Returns the error for a command that is refused before any work.
+fn refusal(reason: impl Into<String>) -> anyhow::Error {
+    Failure::unreadable(reason).into()
+}
+
+/// Whether an error is caused by the film or its settings, so that another attempt would fail too.
+fn is_refusal(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Failure::Unreadable(_)))
+}

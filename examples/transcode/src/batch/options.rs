@@ -1,0 +1,100 @@
+//! The command line of `transcode run`.
+
+use super::{file, local, refusal};
+use crate::destination::has_extension;
+use crate::film::settings::Settings;
+use crate::run;
+use quorate_core::output::Destination;
+use quorate_core::runtime::settings::LogFormat;
+use quorate_core::runtime::{self, Pattern, telemetry};
+use std::path::{Path, PathBuf};
+
+/// The default of `--at-once` on a cluster, and its largest one with `--local`.
+const ON_CLUSTER: usize = 4;
+const LOCAL_MAX: usize = 8;
+
+/// The options of `transcode run`.
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+#[command(mut_arg("film", |it| it.index(1).help("A film, a directory, or s3://, gs:// or az://BUCKET/PREFIX; a test film if absent")))]
+pub struct Options {
+    /// Further films, directories or prefixes
+    #[arg(index = 2)]
+    pub(crate) more: Vec<PathBuf>,
+    /// Use all cores of this host instead of a cluster; unfinished films are kept in .quorate/ of this directory
+    #[arg(long, conflicts_with_all = ["servers", "blobs"])]
+    pub(crate) local: bool,
+    /// List what would be done, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// In a batch, encode the films again that were found damaged or failed a check
+    #[arg(long)]
+    pub(crate) retry: bool,
+    /// The films of a batch that are in progress at a time; by default 4, or with --local 2 to 8 for the number of cores
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub(crate) at_once: Option<u16>,
+    /// Only the benchmark sets this.
+    #[arg(skip)]
+    pub(crate) skips_checks: bool,
+    #[command(flatten)]
+    pub(crate) one: run::Options,
+}
+
+impl Options {
+    pub(super) fn inputs(&self) -> Vec<PathBuf> {
+        Vec::from_iter(self.one.task.film.iter().chain(&self.more).cloned())
+    }
+
+    pub(super) fn is_batch(&self) -> bool {
+        let (task, output) = (&self.one.task, self.one.output.as_deref());
+        // A pattern of the shell can match only one film.
+        let has_slash = output.is_some_and(|it| it.to_string_lossy().ends_with('/'));
+        task.film.as_deref().is_some_and(|film| {
+            !self.more.is_empty()
+                || film.is_dir()
+                || file::bucket_url(film).is_some()
+                || has_slash && !task.settings.is_directory()
+        })
+    }
+
+    /// Returns the output of a batch.
+    pub(super) fn directory(&self) -> anyhow::Result<&Path> {
+        let is_file = |it: &Path| {
+            it.is_file() || !it.is_dir() && has_extension(it, &["mp4", "m4v", "mkv", "m3u8", "mpd"])
+        };
+        let output = self.one.output.as_deref().filter(|it| !is_file(it));
+        output.ok_or_else(|| {
+            refusal("the results of several films, a directory or a bucket need a directory; name one, as in --output out/")
+        })
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        Settings {
+            measure: self.one.task.report.is_some(),
+            ..self.one.task.settings.clone()
+        }
+    }
+
+    pub(super) fn films_at_once(&self) -> usize {
+        match (self.at_once, self.local) {
+            (Some(films), _) => films.into(),
+            // One film is copied and one is checked while the others keep the cores busy.
+            (None, true) => (2 + local::cores() / 2).min(LOCAL_MAX),
+            (None, false) => ON_CLUSTER,
+        }
+    }
+
+    /// Shows the warnings of the library, such as those about a full disk or an outage of a bucket.
+    pub(super) fn log_problems(&self) -> anyhow::Result<()> {
+        let mut settings = runtime::Settings::load(Pattern::WorkQueue, &self.one.client.values)?;
+        if !settings.is_set("log") {
+            "warn".clone_into(&mut settings.log);
+        }
+        settings.log_format.get_or_insert(LogFormat::Text);
+        Ok(telemetry::init(
+            &settings,
+            Destination::Stderr,
+            "transcode",
+        )?)
+    }
+}

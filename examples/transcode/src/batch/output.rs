@@ -1,0 +1,294 @@
+//! The directory or bucket with the results of a batch and their records.
+//!
+//! A delivery first stores a record that names the new files and the former ones, then moves the files, and then stores the final
+//! record. After a crash at any point, the next command therefore recognizes each file that was written.
+
+use super::file::{self, File, short_hash, shown};
+use super::local;
+use super::record::{self, Files, Record};
+use crate::destination::{failure_path, in_rounds, media_type};
+use crate::film::settings::Settings;
+use crate::job::blocking;
+use anyhow::{Context as _, bail, ensure};
+use futures::TryStreamExt as _;
+use quorate_work_queue::{Blob, BlobError, Blobs};
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// The directory of the records in the output.
+pub(super) const RECORDS: &str = ".transcode";
+/// The limit on a record, which is enough for a million segments.
+const RECORD_BYTES_MAX: u64 = 256 << 20;
+
+pub(super) struct Output {
+    /// The absolute path without links, or the URL.
+    root: PathBuf,
+    bucket: Option<Blobs>,
+    settings: Settings,
+    /// The directory for films that are being checked, and its lock.
+    staging: Option<(PathBuf, fs::File)>,
+}
+
+/// The place of one result.
+#[derive(Clone, Debug)]
+pub(super) struct Slot {
+    /// Its path below the output.
+    pub(super) name: PathBuf,
+    /// That of its record.
+    record: String,
+}
+
+impl Output {
+    /// Writes nothing.
+    pub(super) fn open(path: &Path, settings: &Settings) -> anyhow::Result<Self> {
+        let url = file::bucket_url(path);
+        ensure!(
+            url.is_some() || !path.to_string_lossy().contains("://"),
+            "--output takes a directory, or a URL that begins with s3://, gs:// or az://"
+        );
+        Ok(Self {
+            root: file::resolve(path)?,
+            bucket: url.map(Blobs::open).transpose()?,
+            settings: settings.clone(),
+            staging: None,
+        })
+    }
+
+    /// Creates the output, excludes other commands from it, and removes the temporary files of a killed one.
+    pub(super) async fn claim(&mut self) -> anyhow::Result<()> {
+        let staging = match &self.bucket {
+            Some(bucket) => {
+                bucket.check_writable().await?;
+                local::directory(&self.root)?.with_extension("staging")
+            }
+            None => self.root.join(RECORDS).join("staging"),
+        };
+        let failed = || format!("cannot write to {}", shown(&staging));
+        fs::create_dir_all(&staging).with_context(failed)?;
+        let lock = fs::File::create(staging.with_extension("lock")).with_context(failed)?;
+        // Some network file systems have no locks.
+        if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+            bail!(
+                "{} is in use by another `transcode run`; wait until it ends, or stop it",
+                shown(&self.root)
+            );
+        }
+        fs::remove_dir_all(&staging).with_context(failed)?;
+        fs::create_dir(&staging).with_context(failed)?;
+        self.staging = Some((staging, lock));
+        Ok(())
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Whether a claimed output takes names that differ in case for one name, as macOS and FAT do.
+    pub(super) fn ignores_case(&self) -> bool {
+        self.bucket.is_none() && self.root.join(RECORDS.to_uppercase()).exists()
+    }
+
+    /// Creates a temporary directory from which files can be moved to a claimed output.
+    pub(super) fn scratch(&self) -> anyhow::Result<tempfile::TempDir> {
+        let (dir, _) = self.staging.as_ref().context("a dry run writes nothing")?;
+        tempfile::tempdir_in(dir).with_context(|| format!("cannot write to {}", shown(dir)))
+    }
+
+    /// Returns the places for a good result with this name, and for one that has failed.
+    pub(super) fn slots(&self, name: &Path) -> [Slot; 2] {
+        let hash = short_hash(name.as_os_str().as_encoded_bytes());
+        [
+            (name.to_owned(), ""),
+            (failure_path(name, &self.settings), ".failed"),
+        ]
+        .map(|(name, suffix)| Slot {
+            name,
+            record: format!("{RECORDS}/{hash}{suffix}.json"),
+        })
+    }
+
+    /// Returns the files at the place of a result.
+    pub(super) async fn existing(&self, name: &Path) -> anyhow::Result<Files<File>> {
+        let Some(bucket) = self
+            .bucket
+            .as_ref()
+            .filter(|_| self.settings.is_directory())
+        else {
+            return match self.settings.is_directory() {
+                true => list(&self.root.join(name)),
+                false => Ok(Files::from_iter(
+                    self.file(name).await?.map(|it| (String::new(), it)),
+                )),
+            };
+        };
+        let folder = key(name)?;
+        let entries = bucket.list(folder).map_ok(|entry| {
+            (
+                entry.name[folder.len() + 1..].to_owned(),
+                File::Object(bucket.clone(), entry),
+            )
+        });
+        Ok(entries.try_collect().await?)
+    }
+
+    async fn file(&self, name: &Path) -> anyhow::Result<Option<File>> {
+        let path = self.root.join(name);
+        Ok(match &self.bucket {
+            Some(bucket) => {
+                (bucket.entry(key(name)?).await?).map(|it| File::Object(bucket.clone(), it))
+            }
+            None => if_found(path.symlink_metadata(), &path)?.map(|_| File::Local(path)),
+        })
+    }
+
+    /// A damaged record counts as missing, so its files are not replaced.
+    pub(super) async fn load(&self, slot: &Slot) -> anyhow::Result<Option<Record>> {
+        let path = self.root.join(&slot.record);
+        let blob = Blob {
+            uri: slot.record.as_str().into(),
+            sha256: "".into(),
+            size: 0,
+        };
+        let json = match &self.bucket {
+            Some(bucket) => match bucket.get(&blob, RECORD_BYTES_MAX).await {
+                Err(BlobError::Missing { .. }) => None,
+                json => Some(json?.into()),
+            },
+            None => if_found(fs::read(&path), &path)?,
+        };
+        Ok(json.and_then(|json| serde_json::from_slice(&json).ok()))
+    }
+
+    pub(super) async fn store(&self, slot: &Slot, record: &Record) -> anyhow::Result<()> {
+        let dir = self.scratch()?;
+        let file = dir.path().join("record.json");
+        fs::write(&file, serde_json::to_vec(record)?)
+            .with_context(|| format!("cannot write {}", shown(&file)))?;
+        self.put(file, slot.record.as_str().into()).await
+    }
+
+    /// Replaces a result with the files in `dir`, unless that would replace a file that is not its own.
+    pub(super) async fn deliver(
+        &self,
+        slot: &Slot,
+        mut record: Record,
+        dir: &Path,
+    ) -> anyhow::Result<()> {
+        let is_directory = self.settings.is_directory();
+        for (name, file) in list(dir)? {
+            let name = if is_directory { name } else { String::new() };
+            record.files.insert(name, file.content().await?);
+        }
+        let (mut former, existing) = (self.load(slot).await?, self.existing(&slot.name).await?);
+        if let Some(former) = &mut former {
+            (record.generation, record.former) = (former.generation, former.own(&existing).await?);
+        }
+        record::check_replaceable(former.as_ref(), &record.former, &existing, |it| {
+            record.files.contains_key(it)
+        })?;
+        self.store(slot, &record).await?;
+        in_rounds(dir, |file| {
+            match file.file_name().filter(|_| is_directory) {
+                Some(name) => self.put(file.clone(), slot.name.join(name)),
+                None => self.put(file, slot.name.clone()),
+            }
+        })
+        .await?;
+        for (name, file) in self.existing(&slot.name).await? {
+            match record.files.get_mut(&name) {
+                Some(content) => content.version = file.version(),
+                None if record.former.contains_key(&name) => file.remove().await?,
+                None => {}
+            }
+        }
+        (record.generation, record.former) = (rand::random(), Files::new());
+        self.store(slot, &record).await
+    }
+
+    /// Removes a result and its record, if there is one.
+    pub(super) async fn remove(&self, slot: &Slot) -> anyhow::Result<()> {
+        let Some(mut record) = self.load(slot).await? else {
+            return Ok(());
+        };
+        let mut files = self.existing(&slot.name).await?;
+        let own = record.own(&files).await?;
+        files.retain(|name, _| own.contains_key(name));
+        for file in files
+            .into_values()
+            .chain(self.file(slot.record.as_ref()).await?)
+        {
+            file.remove().await?;
+        }
+        let _unless_used = fs::remove_dir(self.root.join(&slot.name));
+        Ok(())
+    }
+
+    async fn put(&self, file: PathBuf, name: PathBuf) -> anyhow::Result<()> {
+        if let Some(bucket) = &self.bucket {
+            bucket
+                .store_with_type(&file, key(&name)?, media_type(&file))
+                .await?;
+            return Ok(());
+        }
+        let to = self.root.join(name);
+        blocking(move || {
+            move_durably(&file, &to).with_context(|| format!("cannot write {}", shown(&to)))
+        })
+        .await
+    }
+}
+
+impl Drop for Output {
+    fn drop(&mut self) {
+        if let Some((staging, _)) = &self.staging {
+            let _best_effort = fs::remove_dir_all(staging);
+        }
+    }
+}
+
+fn key(name: &Path) -> anyhow::Result<&str> {
+    name.to_str()
+        .context("a bucket takes only names in UTF-8; rename the film")
+}
+
+fn list(dir: &Path) -> anyhow::Result<Files<File>> {
+    let entries = if_found(dir.read_dir(), dir)?.into_iter().flatten();
+    let named = |it: fs::DirEntry| {
+        (
+            it.file_name().to_string_lossy().into(),
+            File::Local(it.path()),
+        )
+    };
+    entries.map(|entry| Ok(named(entry?))).collect()
+}
+
+fn if_found<T>(read: io::Result<T>, path: &Path) -> anyhow::Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read
+            .map(Some)
+            .with_context(|| format!("cannot use {}", shown(path))),
+    }
+}
+
+/// The file is synced, because its other copies are freed next.
+fn move_durably(file: &Path, to: &Path) -> io::Result<()> {
+    let dir = to.with_file_name("");
+    fs::create_dir_all(&dir)?;
+    fs::File::open(file)?.sync_all()?;
+    match fs::rename(file, to) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+            let copy = tempfile::NamedTempFile::new_in(&dir)?;
+            fs::copy(file, &copy)?;
+            copy.as_file().sync_all()?;
+            copy.persist(to)?;
+        }
+        moved => moved?,
+    }
+    // Some network file systems cannot sync a directory.
+    let _best_effort = fs::File::open(dir).and_then(|it| it.sync_all());
+    Ok(())
+}

@@ -1,0 +1,258 @@
+//! Finds the films among the files that the user names.
+
+use super::file::{self, File, shown};
+use super::output::RECORDS;
+use super::refusal;
+use futures::TryStreamExt as _;
+use quorate_work_queue::{BlobEntry, Blobs, local};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use walkdir::WalkDir;
+
+/// The extensions of videos.
+const VIDEOS: &str = "264 265 3g2 3gp 3gpp amv asf avi dav divx dv dvr-ms evo f4v flv gxf h264 h265 hevc ivf m1v m2p m2t m2ts m2v m4v \
+                      mj2 mk3d mkv mod mov mp4 mpe mpeg mpg mts mxf nut ogm ogv qt rm rmvb tod trp ts vob vro webm wmv wtv y4m";
+/// The length beyond which the text after the last dot of a name is no extension.
+const EXTENSION_MAX: usize = 10;
+/// Directories of operating systems and file servers, with previews or deleted files.
+const SYSTEM: [&str; 9] = [
+    "@eaDir",
+    "@Recycle",
+    "@Recently-Snapshot",
+    "#recycle",
+    "#snapshot",
+    "$RECYCLE.BIN",
+    "System Volume Information",
+    "lost+found",
+    "__MACOSX",
+];
+/// The number of extensions, and of directories, that a note names.
+const NAMED_MAX: usize = 8;
+
+/// A film, or something that may hide films and cannot be read.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) file: File,
+    /// Its path below the argument that names it.
+    pub(super) name: PathBuf,
+    pub(super) problem: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// In the order of their names.
+    pub(super) sources: Vec<Source>,
+    /// The directories and prefixes among the arguments.
+    pub(super) roots: Vec<PathBuf>,
+    /// The number of files that are no films, by their kind.
+    pub(super) others: BTreeMap<String, u64>,
+    /// The directories that were not entered.
+    skipped: BTreeSet<PathBuf>,
+}
+
+/// Lists the inputs without the directory `output`. Fails if one is missing, or if they contain no film.
+pub(crate) async fn scan(inputs: &[PathBuf], output: &Path) -> anyhow::Result<Found> {
+    let mut found = Found::default();
+    for input in inputs {
+        let (root, name) = (file::resolve(input)?, input.file_name().unwrap_or_default());
+        if root == output {
+            // `transcode run * --output out/` names the output from the second run on.
+            if inputs.len() > 1 && root.join(RECORDS).is_dir() {
+                found.skipped.insert(root);
+                continue;
+            }
+            return Err(refusal(format!(
+                "{} is also the output, so the results would become sources; name another directory, such as --output {}",
+                shown(input),
+                shown(&input.join("out"))
+            )));
+        }
+        match (file::bucket_url(input), root.metadata()) {
+            (Some(url), _) => found.add_bucket(url, output).await?,
+            (_, Ok(it)) if it.is_dir() => found.add_directory(root, output),
+            (_, Ok(_)) => found.add(File::Local(root), name.as_ref()),
+            (_, Err(error)) => {
+                return Err(refusal(format!("cannot use {}: {error}", shown(input))));
+            }
+        }
+    }
+    let key = |it: &Source| (it.name.clone(), it.file.location());
+    found.sources.sort_by_cached_key(key);
+    found.sources.dedup_by_key(|it| key(it));
+    if found.sources.is_empty() {
+        let notes = String::from_iter(found.notes().map(|it| format!("\n{it}")));
+        return Err(refusal(format!(
+            "the input contains no file with the extension of a video, such as .mp4; check its path{notes}"
+        )));
+    }
+    Ok(found)
+}
+
+impl Found {
+    /// Returns the paths or URLs of the films.
+    pub(crate) fn films(&self) -> impl Iterator<Item = PathBuf> {
+        self.sources.iter().map(|it| it.file.location())
+    }
+
+    /// Returns lines about everything that is left alone.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let mut others = Vec::from_iter(&self.others);
+        others.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+        let others = Vec::from_iter(others.iter().map(|(kind, count)| format!("{count} {kind}")));
+        let skipped = Vec::from_iter(self.skipped.iter().map(|it| shown(it)));
+        let lists = [
+            ("files that are no films", others),
+            ("outputs and hidden directories", skipped),
+        ];
+        (lists.into_iter().filter(|(_, list)| !list.is_empty())).map(|(what, mut list)| {
+            if list.len() > NAMED_MAX {
+                let rest = list.drain(NAMED_MAX..).count();
+                list.push(format!("and {rest} more"));
+            }
+            format!("Leaving alone {what}: {}", list.join(", "))
+        })
+    }
+
+    fn add_directory(&mut self, root: PathBuf, output: &Path) {
+        let name = |path: &Path| path.strip_prefix(&root).unwrap_or(path).to_owned();
+        let mut entries = WalkDir::new(&root)
+            .follow_links(true)
+            .min_depth(1)
+            .into_iter();
+        while let Some(entry) = entries.next() {
+            match entry {
+                Ok(entry) if entry.file_type().is_dir() => {
+                    let dir = entry.path();
+                    let is_output = dir.join(RECORDS).is_dir()
+                        || dir.canonicalize().is_ok_and(|it| it == output);
+                    if self.skips(dir, is_output) {
+                        entries.skip_current_dir();
+                    }
+                }
+                Ok(entry) => self.add(File::Local(entry.path().into()), &name(entry.path())),
+                Err(error) => {
+                    // A link back to a parent has no such cause, and hides no film.
+                    let Some(cause) = error.io_error() else {
+                        continue;
+                    };
+                    let path = error.path().unwrap_or(&root);
+                    let (file, name) = (File::Local(path.into()), name(path));
+                    match path.is_symlink() && extension(path).is_some() {
+                        true => self.add(file, &name),
+                        false => self.sources.push(Source {
+                            file,
+                            name,
+                            problem: Some(format!(
+                                "it may contain films, but cannot be read: {cause}"
+                            )),
+                        }),
+                    }
+                }
+            }
+        }
+        self.roots.push(root);
+    }
+
+    async fn add_bucket(&mut self, url: &str, output: &Path) -> anyhow::Result<()> {
+        let (root, bucket) = (Path::new(url), Blobs::open_existing(url)?);
+        let entries: Vec<BlobEntry> = bucket.list("").try_collect().await?;
+        if entries.is_empty() {
+            return self.add_object(url).await;
+        }
+        let path = |entry: &BlobEntry| root.join(&entry.name);
+        let records = entries.iter().filter_map(|it| {
+            Some(
+                path(it)
+                    .parent()
+                    .filter(|it| it.ends_with(RECORDS))?
+                    .parent()?
+                    .to_owned(),
+            )
+        });
+        let outputs = BTreeSet::from_iter(records.chain([output.to_owned()]));
+        for entry in entries {
+            let (path, name) = (path(&entry), PathBuf::from(&entry.name));
+            let dirs = Vec::from_iter(path.ancestors().skip(1).take_while(|it| *it != root));
+            if !dirs
+                .iter()
+                .rev()
+                .any(|dir| self.skips(dir, outputs.contains(*dir)))
+            {
+                self.add(File::Object(bucket.clone(), entry), &name);
+            }
+        }
+        self.roots.push(root.into());
+        Ok(())
+    }
+
+    async fn add_object(&mut self, url: &str) -> anyhow::Result<()> {
+        let missing = || {
+            refusal(format!(
+                "there is no object at or below {url}; a prefix must be a whole folder"
+            ))
+        };
+        let parts = url
+            .rsplit_once('/')
+            .filter(|(folder, _)| !folder.ends_with('/'));
+        let (folder, name) = parts.ok_or_else(missing)?;
+        let bucket = Blobs::open_existing(folder)?;
+        let entry = bucket.entry(name).await?.ok_or_else(missing)?;
+        self.add(File::Object(bucket, entry), name.as_ref());
+        Ok(())
+    }
+
+    /// Whether a directory below an argument is left alone.
+    fn skips(&mut self, dir: &Path, is_output: bool) -> bool {
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        // The title of a film can begin with an ellipsis.
+        let is_hidden = name.starts_with('.') && !name.starts_with("..");
+        let skips =
+            is_output || is_hidden || SYSTEM.iter().any(|it| it.eq_ignore_ascii_case(&name));
+        if skips && ![local::DIR, RECORDS].contains(&&*name) {
+            self.skipped.insert(dir.to_owned());
+        }
+        skips
+    }
+
+    fn add(&mut self, file: File, name: &Path) {
+        let is_of_macos =
+            (name.file_name()).is_some_and(|it| it.as_encoded_bytes().starts_with(b"._"));
+        let kind = match extension(name) {
+            _ if is_of_macos => "._*".to_owned(),
+            Some(it) if !VIDEOS.split(' ').any(|video| video == it) => format!("*.{it}"),
+            None if !has_signature(&file) => "without an extension".to_owned(),
+            _ => {
+                let (name, problem) = (name.to_owned(), None);
+                return self.sources.push(Source {
+                    file,
+                    name,
+                    problem,
+                });
+            }
+        };
+        *self.others.entry(kind).or_default() += 1;
+    }
+}
+
+/// Returns the extension in lower case. `Mr. Smith` has none.
+pub(super) fn extension(name: &Path) -> Option<String> {
+    let text = name.extension().and_then(OsStr::to_str)?.trim_end();
+    let is_word =
+        (1..=EXTENSION_MAX).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic());
+    is_word.then(|| text.to_ascii_lowercase())
+}
+
+/// Whether a file on a disk begins like MP4, Matroska or AVI.
+fn has_signature(file: &File) -> bool {
+    let (File::Local(path), Ok(_)) = (file, file.size()) else {
+        return false;
+    };
+    let mut head = [0; 12];
+    let read = std::fs::File::open(path).and_then(|mut it| it.read_exact(&mut head));
+    read.is_ok()
+        && (head.starts_with(b"\x1a\x45\xdf\xa3")
+            || &head[4..8] == b"ftyp"
+            || &head[8..] == b"AVI ")
+}

@@ -1,0 +1,243 @@
+//! Shows a batch: a line on standard output for each film that ends, and on a terminal the running films and the totals below them.
+
+use super::tally::{Row, State, Totals};
+use crate::job::watch::FilmProgress;
+use crate::run::ADVICE_DELAY;
+use crate::say;
+use anyhow::anyhow;
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+/// The time between two updates of the totals.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// The share of the encoding in the work for a film. Most of the rest are the checks.
+const ENCODING: f64 = 0.8;
+/// The number of running films that have a line.
+const LINES_MAX: usize = 12;
+
+pub(super) struct Screen {
+    lines: MultiProgress,
+    totals: ProgressBar,
+    is_dry_run: bool,
+    films: RefCell<Films>,
+}
+
+#[derive(Default)]
+struct Films {
+    rows: Vec<Row>,
+    running: BTreeMap<usize, Running>,
+    /// The share of each film that was encoded when it was first seen in the queue, and now.
+    shares: BTreeMap<usize, (f64, f64)>,
+    /// When a film last entered the queue or a job completed.
+    advanced: Option<Instant>,
+    has_seen_worker: bool,
+}
+
+struct Running {
+    line: ProgressBar,
+    /// Its completed jobs and all its jobs, while it is in the queue.
+    jobs: Option<(u64, u64)>,
+}
+
+fn styled(line: ProgressBar, template: &str) -> ProgressBar {
+    line.with_style(ProgressStyle::with_template(template).expect("the templates are constants"))
+}
+
+impl Screen {
+    pub(super) fn new(films: usize, is_dry_run: bool) -> Self {
+        let lines = MultiProgress::new();
+        let totals = lines.add(styled(
+            ProgressBar::new(films as u64),
+            "Examining the films: {pos} of {len}",
+        ));
+        totals.tick();
+        Self {
+            lines,
+            totals,
+            is_dry_run,
+            films: RefCell::default(),
+        }
+    }
+
+    pub(super) fn line(&self, text: impl Display) {
+        self.lines.suspend(|| say::line(text));
+    }
+
+    /// Adds a film that was examined.
+    pub(super) fn add(&self, row: Row) {
+        if let Some(text) = self
+            .is_dry_run
+            .then(|| row.forecast())
+            .or_else(|| row.ending())
+        {
+            self.line(text);
+        }
+        self.films.borrow_mut().rows.push(row);
+        self.totals.inc(1);
+    }
+
+    /// Shows what a film does outside the queue.
+    pub(super) fn step(&self, at: usize, step: &'static str) {
+        let Films { rows, running, .. } = &mut *self.films.borrow_mut();
+        let shown = running.values().filter(|it| !it.line.is_hidden()).count();
+        let film = running.entry(at).or_insert_with(|| {
+            let mut line = styled(ProgressBar::hidden(), "running {prefix:14} {wide_msg}")
+                .with_message(rows[at].source.clone());
+            if shown < LINES_MAX {
+                line = self.lines.insert_before(&self.totals, line);
+            }
+            Running { line, jobs: None }
+        });
+        film.jobs = None;
+        film.line.set_prefix(step);
+    }
+
+    pub(super) fn progress(&self, at: usize, progress: FilmProgress) {
+        let films = &mut *self.films.borrow_mut();
+        let Some(film) = films.running.get_mut(&at) else {
+            return;
+        };
+        let (jobs, share) = ((progress.done, progress.jobs), progress.share());
+        if film.jobs.replace(jobs) != Some(jobs) {
+            films.advanced = Some(Instant::now());
+        }
+        films.has_seen_worker |= progress.running > 0;
+        films.shares.entry(at).or_insert((share, share)).1 = share;
+        film.line.set_prefix(match progress {
+            FilmProgress {
+                running: 0,
+                done: 0,
+                ..
+            } => "waiting".to_owned(),
+            FilmProgress { jobs: 0, .. } => "splitting".to_owned(),
+            FilmProgress { done, jobs, .. } if done == jobs => "joining".to_owned(),
+            _ => format!("encoding {:3.0}%", share * 100.0),
+        });
+    }
+
+    pub(super) fn end(&self, at: usize, state: State) {
+        let films = &mut *self.films.borrow_mut();
+        if let Some(film) = films.running.remove(&at) {
+            self.lines.remove(&film.line);
+        }
+        films.rows[at].state = state;
+        self.line(films.rows[at].ending().unwrap_or_default());
+    }
+
+    /// Updates the totals until films are in the queue and no job has completed for `patience`. `advice` says how to start workers.
+    pub(super) async fn watch(&self, patience: Duration, advice: Option<String>) -> anyhow::Error {
+        let (began, mut unsaid) = (Instant::now(), advice.clone());
+        styled(self.totals.clone(), "\n{prefix}\n{wide_bar} {msg}");
+        loop {
+            self.draw(began.elapsed());
+            tokio::time::sleep(INTERVAL).await;
+            let films = self.films.borrow();
+            let is_queued = films.running.values().any(|it| it.jobs.is_some());
+            let idle = films.advanced.filter(|_| is_queued).map(|it| it.elapsed());
+            if idle > Some(patience) {
+                let advice = String::from_iter(advice.map(|it| format!(", or {it}")));
+                return anyhow!(
+                    "no job was completed for {} s; increase --patience{advice}",
+                    patience.as_secs()
+                );
+            }
+            if let Some(advice) =
+                unsaid.take_if(|_| idle > Some(ADVICE_DELAY) && !films.has_seen_worker)
+            {
+                self.line(format_args!(
+                    "No worker has taken a film yet; if none is running, {advice}"
+                ));
+            }
+        }
+    }
+
+    fn draw(&self, elapsed: Duration) {
+        if self.totals.is_hidden() {
+            return;
+        }
+        let films = self.films.borrow();
+        let (all, running, (done, left)) =
+            (Totals::of(&films.rows), films.running.len(), films.work());
+        self.totals.set_prefix(format!(
+            "{} done, {} unchanged, {running} running, {} waiting, {} failed",
+            all.done,
+            all.unchanged,
+            all.waiting - running,
+            all.failed
+        ));
+        let time = match done > 0.0 {
+            true => format!(
+                "{} left",
+                say::clock((elapsed.as_secs_f64() * left / done).ceil())
+            ),
+            false => "estimating the time left".to_owned(),
+        };
+        self.totals.set_length((done + left) as u64);
+        self.totals.set_position(done as u64);
+        self.totals.set_message(format!("{time}, {}", all.saved()));
+    }
+
+    /// Clears the terminal, and returns the films.
+    pub(super) fn finish(&self) -> Vec<Row> {
+        self.totals.finish_and_clear();
+        self.films.take().rows
+    }
+}
+
+impl Films {
+    /// Returns the work that this command has done, and the work that is left.
+    fn work(&self) -> (f64, f64) {
+        let known = self
+            .rows
+            .iter()
+            .filter_map(|it| Some((it.pixel_seconds?, it.bytes as f64)));
+        let (pixel_seconds, bytes) = known.fold((1.0, 1.0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        self.rows
+            .iter()
+            .enumerate()
+            .fold((0.0, 0.0), |(done, left), (at, row)| {
+                let work = (row.pixel_seconds).unwrap_or(row.bytes as f64 * pixel_seconds / bytes);
+                let (before, now) = self.shares.get(&at).copied().unwrap_or_default();
+                let (done, rest) = (
+                    done + work * ENCODING * (now - before),
+                    work * (1.0 - ENCODING * now),
+                );
+                match row.state {
+                    State::Waiting(_) => (done, left + rest),
+                    State::Done(_) => (done + rest, left),
+                    State::Unchanged(_) | State::Failed(_) => (done, left),
+                }
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_estimate_ignores_the_chunks_of_an_earlier_command_and_the_rest_of_a_failed_film() {
+        let row = |state| Row {
+            source: String::new(),
+            result: String::new(),
+            bytes: 1000,
+            pixel_seconds: None,
+            state,
+        };
+        let films = Films {
+            rows: [
+                State::Waiting(""),
+                State::Waiting(""),
+                State::Failed(String::new()),
+            ]
+            .map(row)
+            .into(),
+            shares: [(0, (0.25, 0.5))].into(),
+            ..Films::default()
+        };
+        assert_eq!(films.work(), (200.0, 1600.0));
+    }
+}

@@ -1,0 +1,151 @@
+//! `--local` and `--dry-run` for one film. Its record is in the local state, because nothing but the result is written to its place.
+
+use super::engine::Engine;
+use super::file::{self, File, short_hash, shown};
+use super::local::{self, Local};
+use super::output::Output;
+use super::record::{self, Files, Record};
+use super::tally::Facts;
+use super::{Options, is_refusal};
+use crate::demo::Verdict;
+use crate::ffmpeg::Tools;
+use crate::film::settings::Settings;
+use crate::film::verify;
+use crate::job::start::find_film;
+use crate::report::Account;
+use crate::run::{self, Order};
+use crate::say;
+use quorate_core::runtime::{self, Pattern};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+pub(super) async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
+    let one = &options.one;
+    if !options.local && !options.dry_run {
+        return on_cluster(tools, one).await;
+    }
+    let (film, result) = (one.film(), file::resolve(&one.result())?);
+    let source = one
+        .task
+        .film
+        .as_deref()
+        .map(find_film)
+        .transpose()?
+        .map(File::Local);
+    let settings = one.task.settings_for(&result);
+    if let Some(source) = &source {
+        let may_skip = options.local && !one.again && one.task.report.is_none();
+        if may_skip
+            && is_unchanged(source, &result, &settings)
+                .await
+                .unwrap_or(false)
+        {
+            say::line(format_args!(
+                "{} is unchanged, and so are its source and options; --again repeats it",
+                shown(&result)
+            ));
+            return Ok(Verdict::Passed);
+        }
+        Order::new(tools, &one.task, film, &one.result()).await?;
+    }
+    if options.dry_run {
+        say::line(format_args!(
+            "transcode  {} → {}",
+            shown(film),
+            shown(&result)
+        ));
+        return Ok(Verdict::Passed);
+    }
+    let content = match &source {
+        Some(source) => Some(source.content().await?),
+        None => None,
+    };
+    let hash = content.as_ref().map(|it| &it.sha256);
+    let key = (
+        hash,
+        record::essence(&settings),
+        one.again.then(rand::random::<u64>),
+    );
+    let one = run::Options {
+        queue: short_hash(&serde_json::to_vec(&key)?),
+        ..one.clone()
+    };
+    let account = locally(
+        tools,
+        &one,
+        &result,
+        content.as_ref().map_or(0, |it| it.size),
+    )
+    .await?;
+    if let (Some(source), Some(content), true) =
+        (source, content, verify::all_passed(&account.checks))
+    {
+        let facts = Facts::new(&account.summary, &account.checks, account.film_bytes);
+        // Without a record, the next command only repeats the work.
+        let _best_effort = store(Record::new(&source, content, settings, Ok(facts)), &result).await;
+    }
+    Ok(Verdict::of(&account.checks))
+}
+
+async fn on_cluster(tools: &Tools, options: &run::Options) -> anyhow::Result<Verdict> {
+    if runtime::Settings::load(Pattern::WorkQueue, &options.client.values)?
+        .blobs
+        .is_some()
+    {
+        return run::run(tools, options).await;
+    }
+    let engine = Engine::connect(options).await?;
+    let account = run::transcode(tools, options, engine.queue(), engine.blobs()).await?;
+    Ok(Verdict::of(&account.checks))
+}
+
+/// The queue in the options is the key of the film.
+async fn locally(
+    tools: &Tools,
+    options: &run::Options,
+    result: &Path,
+    bytes: u64,
+) -> anyhow::Result<Account> {
+    let key = options.queue.as_str();
+    let local = Local::open(local::directory(result)?, &[key].into(), say::line).await?;
+    let work = async {
+        let _room = local.reserve(key, bytes).await?;
+        let outcome = run::transcode(tools, options, &local.queue, &local.blobs).await;
+        if outcome.as_ref().err().is_none_or(is_refusal) {
+            local.free(key).await?;
+        }
+        outcome
+    };
+    local.serve(key, Box::pin(work)).await
+}
+
+async fn is_unchanged(source: &File, result: &Path, settings: &Settings) -> anyhow::Result<bool> {
+    let mut record: Record = serde_json::from_slice(&fs::read(record_file(result)?)?)?;
+    let own = record.own(&files(result, settings).await?).await?;
+    Ok(record.holds_for(settings)
+        && !own.is_empty()
+        && record.is_whole(&own)
+        && source.has(&mut record.content).await?)
+}
+
+async fn store(mut record: Record, result: &Path) -> anyhow::Result<()> {
+    for (name, file) in files(result, &record.settings).await? {
+        if file.size().is_ok() {
+            record.files.insert(name, file.content().await?);
+        }
+    }
+    let file = record_file(result)?;
+    fs::create_dir_all(file.with_file_name(""))?;
+    Ok(fs::write(file, serde_json::to_vec(&record)?)?)
+}
+
+fn record_file(result: &Path) -> std::io::Result<PathBuf> {
+    Ok(local::directory(result)?.with_extension("json"))
+}
+
+async fn files(result: &Path, settings: &Settings) -> anyhow::Result<Files<File>> {
+    let name = result.file_name().unwrap_or_default();
+    Output::open(&result.with_file_name(""), settings)?
+        .existing(name.as_ref())
+        .await
+}

@@ -1,0 +1,136 @@
+//! The report of a batch, as one HTML file without scripts or links.
+
+use super::html::{SIGNATURE, cards, page, section, table};
+use crate::batch::tally::{Row, State, Tally, Totals};
+use crate::destination::check_report;
+use crate::film::settings::Settings;
+use crate::say::{clock, escape, size};
+use anyhow::{Context as _, ensure};
+use quorate_core::text::count;
+use std::path::Path;
+
+/// Fails unless a report can be written to `file` without replacing anything but an earlier report.
+pub(crate) fn check(file: &Path) -> anyhow::Result<()> {
+    check_report(Path::new(""), &std::path::absolute(file)?)?;
+    let is_report = |text: String| text.is_empty() || text.contains(SIGNATURE);
+    ensure!(
+        !file.exists() || std::fs::read_to_string(file).is_ok_and(is_report),
+        "{} exists and is no report; name another file with --report",
+        file.display()
+    );
+    Ok(())
+}
+
+pub(crate) fn write(tally: &Tally, settings: &Settings, file: &Path) -> anyhow::Result<()> {
+    check(file)?;
+    let (rows, all) = (&tally.rows, Totals::of(&tally.rows));
+    let title = count(rows.len() as u64, "film");
+    let verdict = match all.failed + all.waiting {
+        0 => r#"<b class="good">✓ All passed their checks</b>"#.to_owned(),
+        missing => format!(r#"<b class="bad">✗ {missing} without a result</b>"#),
+    };
+    let length_s = rows
+        .iter()
+        .filter_map(Row::facts)
+        .fold(0.0, |sum, it| sum + it.length_s);
+    let body = [
+        format!("<header><h1>{title}</h1>{verdict}</header>"),
+        format!(
+            "<p>{} · {}, preset {}</p>",
+            tally.counts(),
+            settings.codec.name(),
+            settings.preset
+        ),
+        cards(&[
+            ("Length".to_owned(), clock(length_s)),
+            (
+                format!("Results, from {}", size(all.source_bytes)),
+                size(all.result_bytes),
+            ),
+            ("Space".to_owned(), all.saved()),
+            (
+                "Time of this run".to_owned(),
+                clock(tally.took.as_secs_f64()),
+            ),
+        ]),
+        failures(rows),
+        results(rows),
+    ];
+    std::fs::write(file, page(&title, &body, ""))
+        .with_context(|| format!("cannot write {}", file.display()))
+}
+
+fn failures(rows: &[Row]) -> String {
+    let rows = rows.iter().filter_map(|row| {
+        let reason = match &row.state {
+            State::Failed(reason) => Vec::from_iter(reason.lines().map(escape)).join("<br>"),
+            State::Waiting(_) => "The batch stopped before this film was finished.".to_owned(),
+            _ => return None,
+        };
+        Some(vec![
+            format!(r#"<b class="bad long">{}</b>"#, escape(&row.source)),
+            format!(r#"<span class="long">{reason}</span>"#),
+        ])
+    });
+    listing(
+        "Failed",
+        "Their sources and earlier results are untouched.",
+        &["Film", "Reason"],
+        rows.collect(),
+    )
+}
+
+fn results(rows: &[Row]) -> String {
+    let rows = rows.iter().filter_map(|row| {
+        let facts = row.facts()?;
+        let notes = String::from_iter(
+            facts
+                .notes
+                .iter()
+                .map(|it| format!("<br><b>{}</b>", escape(it))),
+        );
+        let when = if matches!(row.state, State::Done(_)) {
+            "now"
+        } else {
+            "earlier"
+        };
+        let figures = [
+            clock(facts.length_s),
+            size(row.bytes),
+            format!(
+                "{} ({:.0}%)",
+                size(facts.bytes),
+                100.0 * facts.bytes as f64 / row.bytes as f64
+            ),
+            facts
+                .ssim
+                .map_or("not measured".to_owned(), |it| format!("{it:.4}")),
+            format!("{} passed {when}", facts.checks),
+        ];
+        let name = format!(
+            r#"<span class="long">{}<br><small>→ {}{notes}</small></span>"#,
+            escape(&row.source),
+            escape(&row.result)
+        );
+        let figures = figures.map(|it| it.replace(' ', "&nbsp;"));
+        Some(Vec::from_iter(
+            [name, escape(&facts.renditions)].into_iter().chain(figures),
+        ))
+    });
+    let head = [
+        "Film", "Picture", "Length", "Source", "Result", "SSIM", "Checks",
+    ];
+    listing(
+        "Results",
+        "Each was decoded and compared with its source, frame by frame.",
+        &head,
+        rows.collect(),
+    )
+}
+
+fn listing(heading: &str, text: &str, head: &[&str], rows: Vec<Vec<String>>) -> String {
+    match rows.is_empty() {
+        true => String::new(),
+        false => section(heading, text, &table(head, rows.into_iter())),
+    }
+}
