@@ -18,6 +18,8 @@ const STDERR_LINES_MAX: usize = 12;
 const STDERR_LINE_CHARS_MAX: usize = 300;
 /// The oldest release with every option used here (`-fps_mode`).
 const OLDEST: (u32, u32) = (5, 1);
+/// The exit code of an ffmpeg that has handled SIGTERM or SIGINT.
+const EXIT_INTERRUPTED: i32 = 255;
 
 /// A failed run of ffmpeg or ffprobe.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -325,7 +327,9 @@ impl Ended {
         }
         let code = self.status.code().unwrap_or(-1);
         let text = format!("{name} failed with code {code}: {said}");
-        match blames_machine(&said) {
+        // Newer versions exit with the number of their error, and some formats and codecs refuse an input with -1 (EPERM).
+        let is_interrupted = code == EXIT_INTERRUPTED && !said.contains("Operation not permitted");
+        match is_interrupted || blames_machine(&said) {
             true => Err(Failure::Machine(text)),
             false => Err(Failure::Unreadable(text)),
         }
@@ -347,6 +351,9 @@ fn blames_machine(said: &str) -> bool {
         "Resource temporarily unavailable",
         "Unknown encoder",
         "Unrecognized option",
+        // A signal arrived while ffmpeg opened its files, or several signals arrived.
+        "Immediate exit requested",
+        "system signals, hard exiting",
         "cannot start",
         "the parent process has ended",
     ]
@@ -437,6 +444,19 @@ mod tests {
         assert_eq!(without_address(line), "[h264] no frame!");
         let line = "x.mp4: no such file @ 0x1";
         assert_eq!(without_address(line), line);
+    }
+
+    #[test]
+    fn an_interrupted_run_does_not_blame_the_input() {
+        let blames_input = |script: &str| {
+            let mut command = Command::new("sh");
+            command.args(["-c", script]);
+            matches!(run(command).unwrap_err(), Failure::Unreadable(_))
+        };
+        assert!(!blames_input("exit 255"));
+        assert!(!blames_input("echo Immediate exit requested >&2; exit 1"));
+        assert!(blames_input("echo Operation not permitted >&2; exit 255"));
+        assert!(blames_input("exit 1"));
     }
 
     #[test]
