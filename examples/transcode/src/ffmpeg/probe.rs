@@ -434,7 +434,7 @@ impl VideoFrames {
 fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
     // The types of NAL units with the slices of IDR pictures and of other pictures (table 7-1 of H.264).
     let (slices, read) = tool::both(
-        || ["5", "1"].map(|unit| packets_with(tools, file, unit).ok()),
+        || packets_with(tools, file, ["5", "1"]),
         || read_video(tools, file, true, &["-skip_frame", "nokey"]),
     );
     let (mut video, errors) = read.ok()?;
@@ -452,7 +452,7 @@ fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
     let moved: Vec<&Packet> = moved.map(|(packet, _)| packet).collect();
     let agrees = (errors.count, errors.incomplete_packets) == (0, 0)
         && are_keys_decoded
-        && slices == [Some(keys), Some(others)]
+        && slices == Ok([keys, others])
         && video.packets.first()?.key
         && moved.iter().all(|packet| !packet.key)
         // Some files state the times of decoding as those of the display.
@@ -465,18 +465,19 @@ fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
     agrees.then_some(video)
 }
 
-/// Returns the display times of the video packets that contain a NAL unit of this type.
-fn packets_with(tools: &Tools, file: &Path, unit: &str) -> Result<Vec<i64>, Failure> {
+/// Returns, for each of these types of NAL units, the display times of the video packets that contain one.
+fn packets_with(tools: &Tools, file: &Path, units: [&str; 2]) -> Result<[Vec<i64>; 2], Failure> {
     let mut command = tools.ffmpeg();
-    command
-        .args(["-copyts", "-i"])
-        .arg(file)
-        .args(["-map", "0:V:0", "-c", "copy", "-copytb", "1"])
-        .args(["-bsf:v", &format!("filter_units=pass_types={unit}")])
-        .args(["-f", "framecrc", "-"]);
-    let mut times = Vec::new();
+    command.args(["-copyts", "-i"]).arg(file);
+    for (at, unit) in units.iter().enumerate() {
+        command.args(["-map", "0:V:0", &format!("-bsf:v:{at}")]);
+        command.arg(format!("filter_units=pass_types={unit}"));
+    }
+    command.args(["-c", "copy", "-copytb", "1", "-f", "framecrc", "-"]);
+    let mut times = [Vec::new(), Vec::new()];
     tool::lines(command, |line| {
-        times.extend(tool::column(line, tool::TIME).and_then(|it| it.parse::<i64>().ok()));
+        let stream = usize::from(line.starts_with("1,"));
+        times[stream].extend(tool::column(line, tool::TIME).and_then(|it| it.parse::<i64>().ok()));
     })?;
     Ok(times)
 }
