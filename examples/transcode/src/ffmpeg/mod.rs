@@ -1,5 +1,6 @@
 //! Calls ffmpeg and ffprobe. It does not use the queue.
 
+pub(crate) mod frame_log;
 pub mod probe;
 pub mod streams;
 pub mod tether;

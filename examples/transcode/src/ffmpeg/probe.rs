@@ -8,7 +8,7 @@
 mod sound;
 mod undecoded;
 
-use super::streams::{Report, STEREO_3D, Streams, add_hdr};
+use super::streams::{Report, STEREO_3D, Streams, Video, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
 use crate::film::property::Property;
@@ -39,6 +39,9 @@ const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
 const ADDITIONS: &str = "Matroska BlockAdditional";
 /// The number of frames whose timecodes are read. The first complete picture is among them.
 const TIMECODES_MAX: usize = 1000;
+
+/// The entries of ffprobe for the packets of the picture.
+const PACKET_ENTRIES: &str = "packet=pts,duration,flags,pos:packet_side_data=side_data_type";
 
 /// The number of frames between two reports of progress.
 const REPORT_FRAMES: usize = 250;
@@ -115,22 +118,46 @@ pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
 /// The end of the last frame is the end that the container announces, because most containers do not store the duration
 /// of a frame. If reading stops before the announced end and there is a sign of damage, the file is incomplete instead.
 pub fn read_tracks(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Contents, Failure> {
-    examine(tools, file, tracks, false)
+    let report = Report::read(tools, file)?;
+    examine(tools, file, &report, tracks, false, None)
 }
 
 /// Reads a file like [`read_tracks`], but decodes only the key frames if the packets show all frames. The caller must then
 /// confirm that each packet is decoded to a frame without an error. See [`Contents::from_packets`].
 pub fn read_for_plan(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Contents, Failure> {
-    examine(tools, file, tracks, true)
+    let report = Report::read(tools, file)?;
+    examine(tools, file, &report, tracks, true, None)
+}
+
+/// Returns the same as [`read_tracks`] to a caller that decodes the picture anyway. For a common format, it calls
+/// `plain_frames`, which returns the times of all frames if they are [plain](super::frame_log) and had no error. The flag is
+/// set if this has replaced the decode by ffprobe.
+pub(crate) fn read_with_decoder(
+    tools: &Tools,
+    file: &Path,
+    tracks: &Selection,
+    plain_frames: impl FnOnce(&Video) -> Result<Option<Vec<i64>>, Failure>,
+) -> Result<(Contents, bool), Failure> {
+    let report = Report::read(tools, file)?;
+    let frames = match report.is_common_format() {
+        true => plain_frames(&report.streams(file, tracks)?.video)?,
+        false => None,
+    };
+    let decoded = frames.and_then(|frames| with_packets(tools, file, frames));
+    let is_plain = decoded.is_some();
+    let contents = examine(tools, file, &report, tracks, false, decoded)?;
+    let is_replaced = is_plain && !contents.untimed;
+    Ok((contents, is_replaced))
 }
 
 fn examine(
     tools: &Tools,
     file: &Path,
+    report: &Report,
     tracks: &Selection,
     try_packets: bool,
+    decoded: Option<VideoFrames>,
 ) -> Result<Contents, Failure> {
-    let report = Report::read(tools, file)?;
     let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
     let delay = report.h264_delay();
@@ -147,6 +174,9 @@ fn examine(
     let (sounds, pictures) = tool::both(
         || Vec::from_iter(streams.audio.iter_mut().map(read_sound)),
         || {
+            if let Some(video) = decoded {
+                return Ok(((video, Errors::default()), false));
+            }
             let delay = delay.filter(|_| try_packets);
             match delay.and_then(|delay| list_video(tools, file, delay)) {
                 Some(video) => Ok(((video, Errors::default()), true)),
@@ -175,7 +205,7 @@ fn examine(
     }
     streams.has_captions = video.has_captions && tracks.subtitles == "all";
     streams.properties.append(&mut video.properties);
-    undecoded::add(tools, file, &report, &video, &mut streams)?;
+    undecoded::add(tools, file, report, &video, &mut streams)?;
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
     let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
@@ -426,6 +456,19 @@ impl VideoFrames {
     }
 }
 
+/// Adds the packets to the times of plain frames. Returns `None` unless each packet has become one frame with its time.
+fn with_packets(tools: &Tools, file: &Path, frames: Vec<i64>) -> Option<VideoFrames> {
+    let command = decode(tools, "V:0", PACKET_ENTRIES);
+    let (mut video, errors) = collect_video(tools, command, file, true).ok()?;
+    let times: Option<Vec<i64>> = video.packets.iter().map(|packet| packet.pts).collect();
+    let mut times = times?;
+    times.sort_unstable();
+    video.frames = frames;
+    video.last_duration = video.last_packet?.1;
+    let agrees = (errors.count, errors.incomplete_packets) == (0, 0) && video.frames == times;
+    agrees.then_some(video)
+}
+
 /// Takes the frames of an H.264 stream from its packets, and decodes only its key frames. Returns `None` if the packets may
 /// differ from the frames, or if a tool fails, because the full decode then finds the reason.
 ///
@@ -491,15 +534,25 @@ fn read_video(
     options: &[&str],
 ) -> Result<(VideoFrames, Errors), Failure> {
     // ffmpeg 6 renamed pkt_duration to duration.
-    let entries = "packet=pts,duration,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,\
+    let entries = "frame=best_effort_timestamp,pkt_duration,duration,\
                    width,height,sample_aspect_ratio,interlaced_frame,top_field_first:\
-                   frame_side_data=side_data_type,active_format:frame_tags=timecode:\
-                   packet_side_data=side_data_type";
-    let mut command = decode(tools, "V:0", entries);
+                   frame_side_data=side_data_type,active_format:frame_tags=timecode";
+    let mut command = decode(tools, "V:0", &format!("{PACKET_ENTRIES}:{entries}"));
+    command.args(options);
+    collect_video(tools, command, file, calculated_times)
+}
+
+/// Runs an ffprobe command for a file, and collects the packets and frames that it prints.
+fn collect_video(
+    tools: &Tools,
+    mut command: Command,
+    file: &Path,
+    calculated_times: bool,
+) -> Result<(VideoFrames, Errors), Failure> {
     if calculated_times {
         command.args(["-fflags", "+genpts"]);
     }
-    command.args(options).arg(file);
+    command.arg(file);
     let mut video = VideoFrames::default();
     let mut without_time = 0_u64;
     let errors = tool::lines(command, |line| {

@@ -354,6 +354,13 @@ impl Report {
         is_known.then_some(video.has_b_frames)
     }
 
+    /// Whether the picture has a codec and a container that results can have.
+    pub(super) fn is_common_format(&self) -> bool {
+        let container = self.format.format_name.split(',').next();
+        matches!(self.codec(), Some("h264" | "hevc" | "av1" | "vp9"))
+            && matches!(container, Some("mov" | "matroska"))
+    }
+
     /// The announced end of the picture.
     pub(super) fn video_end_s(&self) -> Option<f64> {
         self.end_s(self.of_type("video").next()?.0)

@@ -239,11 +239,16 @@ pub fn column(line: &str, at: usize) -> Option<&str> {
 }
 
 /// Runs and passes standard output to `block`, `size` bytes at a time. A shorter rest is ignored.
-pub fn blocks(
+pub fn blocks(command: Command, size: usize, block: impl FnMut(&[u8])) -> Result<(), Failure> {
+    blocks_and_errors(command, size, block).map(drop)
+}
+
+/// Runs like [`blocks`], and returns the errors that a successful run printed.
+pub(crate) fn blocks_and_errors(
     mut command: Command,
     size: usize,
     mut block: impl FnMut(&[u8]),
-) -> Result<(), Failure> {
+) -> Result<Errors, Failure> {
     command.stdout(Stdio::piped());
     stream(command, |out| {
         let mut reader = BufReader::with_capacity(1 << 16, out);
@@ -256,7 +261,6 @@ pub fn blocks(
             }
         }
     })
-    .map(drop)
 }
 
 fn stream(

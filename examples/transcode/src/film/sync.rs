@@ -2,8 +2,11 @@
 
 use super::appearance::{Appearance, Crop};
 use super::test_film;
+use super::tracks::Selection;
+use crate::ffmpeg::probe::{self, Contents};
 use crate::ffmpeg::streams::Streams;
-use crate::ffmpeg::{Failure, Tools, tool};
+use crate::ffmpeg::tool::{self, Errors};
+use crate::ffmpeg::{Failure, Tools, frame_log};
 use std::path::Path;
 use std::process::Command;
 
@@ -49,6 +52,59 @@ pub fn is_test_film(streams: &Streams) -> bool {
     streams.title() == Some(test_film::TITLE)
 }
 
+/// A file whose frames are all decoded.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Decoded {
+    /// The result of [`probe::read_tracks`].
+    pub contents: Contents,
+    /// The result of [`miniatures`].
+    pub miniatures: Vec<Miniature>,
+    /// Whether both come from the same decode.
+    pub is_decoded_once: bool,
+}
+
+/// Reads the contents and the miniatures of a file, with one decode if its frames are plain. The miniatures are those for
+/// `appearance`, or else for that of the file.
+#[doc(hidden)]
+pub fn decode(
+    tools: &Tools,
+    file: &Path,
+    tracks: &Selection,
+    appearance: Option<&Appearance>,
+) -> Result<Decoded, Failure> {
+    let mut made = None;
+    let (contents, is_decoded_once) = probe::read_with_decoder(tools, file, tracks, |video| {
+        let appearance = appearance.unwrap_or(&video.appearance);
+        let (mut command, scratch) = (tools.ffmpeg(), tool::scratch()?);
+        let log = scratch.path().join("frames.log");
+        frame_log::request(&mut command, &log);
+        let filters = add_input(&mut command, file, appearance);
+        // Otherwise, ffmpeg rounds the times of a variable rate, and reports an error if two become equal.
+        command.args(["-enc_time_base", &video.time_base.to_string()]);
+        let (all, errors) = match shrink(command, &format!("{},{filters}", frame_log::FILTER)) {
+            // ffprobe finds the reason.
+            Err(Failure::Unreadable(_)) => return Ok(None),
+            result => result?,
+        };
+        let frames = frame_log::plain_frames(&log);
+        let frames = frames.filter(|it| errors.count == 0 && it.len() == all.len());
+        made = Some((appearance.fields.is_some(), all));
+        Ok(frames)
+    })?;
+    let appearance = appearance.unwrap_or(&contents.streams.video.appearance);
+    let miniatures = match made {
+        // The frames can contradict the header about their fields.
+        Some((has_fields, all)) if has_fields == appearance.fields.is_some() => all,
+        _ => miniatures(tools, file, appearance)?,
+    };
+    Ok(Decoded {
+        contents,
+        miniatures,
+        is_decoded_once,
+    })
+}
+
 /// Reduces every frame of a file with this appearance to a miniature, in the order of display. If it has fields, interlaced
 /// frames are deinterlaced first, so that a film which keeps its fields and one which does not both resemble the source.
 pub fn miniatures(
@@ -56,7 +112,14 @@ pub fn miniatures(
     file: &Path,
     appearance: &Appearance,
 ) -> Result<Vec<Miniature>, Failure> {
-    let (mut command, orientation) = (tools.ffmpeg(), appearance.orientation);
+    let mut command = tools.ffmpeg();
+    let filters = add_input(&mut command, file, appearance);
+    reduce(command, &filters)
+}
+
+/// Selects the picture of a file with this appearance, and returns the filters for [`reduce`].
+fn add_input(command: &mut Command, file: &Path, appearance: &Appearance) -> String {
+    let orientation = appearance.orientation;
     let mut filters = Vec::new();
     if appearance.fields.is_some() && !orientation.transposed && !orientation.flipped {
         filters.push("bwdif=send_frame:deint=interlaced".to_owned());
@@ -69,11 +132,16 @@ pub fn miniatures(
     }
     filters.push(String::new());
     command.arg("-i").arg(file).args(["-map", "0:V:0"]);
-    reduce(command, &filters.join(","))
+    filters.join(",")
 }
 
 /// Returns the miniatures of the stream that an ffmpeg command selects. `filters` is empty or ends with a comma.
-pub fn reduce(mut command: Command, filters: &str) -> Result<Vec<Miniature>, Failure> {
+pub fn reduce(command: Command, filters: &str) -> Result<Vec<Miniature>, Failure> {
+    Ok(shrink(command, filters)?.0)
+}
+
+/// Runs like [`reduce`], and also returns the errors that ffmpeg printed.
+fn shrink(mut command: Command, filters: &str) -> Result<(Vec<Miniature>, Errors), Failure> {
     command
         .args(["-fps_mode", "passthrough", "-vf"])
         .arg(format!(
@@ -83,12 +151,12 @@ pub fn reduce(mut command: Command, filters: &str) -> Result<Vec<Miniature>, Fai
         ))
         .args(["-f", "rawvideo", "-"]);
     let mut all = Vec::new();
-    tool::blocks(command, MINIATURE_BYTES, |block| {
+    let errors = tool::blocks_and_errors(command, MINIATURE_BYTES, |block| {
         let mut miniature = [0; MINIATURE_BYTES];
         miniature.copy_from_slice(block);
         all.push(miniature);
     })?;
-    Ok(all)
+    Ok((all, errors))
 }
 
 /// Returns the largest difference between two values at the same place.

@@ -9,7 +9,7 @@ use super::property::{self, Property};
 use super::segments::{MANIFEST, MASTER, Stream};
 use super::sync::{self, Beat, Miniature};
 use super::tracks::Selection;
-use crate::ffmpeg::probe::{self, AudioSpan, Contents};
+use crate::ffmpeg::probe::{AudioSpan, Contents};
 use crate::ffmpeg::{Failure, Tools, tool};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -114,8 +114,8 @@ pub fn verify(
     let began = Instant::now();
     let is_entry = [MASTER, MANIFEST].iter().any(|name| film.ends_with(name));
     let film = film.parent().filter(|_| is_entry).unwrap_or(film);
-    let expected = probe::read_tracks(tools, source, tracks)?;
-    let originals = sync::miniatures(tools, source, &expected.streams.video.appearance)?;
+    let decoded = sync::decode(tools, source, tracks, None)?;
+    let (expected, originals) = (decoded.contents, decoded.miniatures);
     let originals = originals.get(expected.incomplete..).unwrap_or_default();
     let labels = Labels::of_file(tools, source, &expected)?;
     let source_s = began.elapsed().as_secs_f64();
@@ -209,7 +209,13 @@ fn compare(
     film: &Path,
     checks: &mut Vec<Check>,
 ) -> Result<Contents, Failure> {
-    let seen = probe::read(tools, film)?;
+    let appearance = Appearance {
+        crop: None,
+        is_orientation_unreported: false,
+        ..expected.streams.video.appearance.clone()
+    };
+    let decoded = sync::decode(tools, film, &Selection::default(), Some(&appearance))?;
+    let (seen, mut pictures) = (decoded.contents, decoded.miniatures);
     checks.push(Check::new(
         "decodes",
         seen.damage.is_empty(),
@@ -253,12 +259,6 @@ fn compare(
         ));
     }
     let size = (seen.streams.video.width, seen.streams.video.height);
-    let appearance = Appearance {
-        crop: None,
-        is_orientation_unreported: false,
-        ..expected.streams.video.appearance.clone()
-    };
-    let mut pictures = sync::miniatures(tools, film, &appearance)?;
     // A damaged source can end within a packet, and each decoder invents another rest of its picture.
     let last = (expected.packets.last()).filter(|_| !expected.damage.is_empty());
     if let Some(at) = last.and_then(|it| expected.frames.binary_search(&it.pts?).ok())

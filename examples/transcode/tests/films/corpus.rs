@@ -1,7 +1,9 @@
 //! A corpus of small films with unusual times, coding, pictures, streams and names. Each gives the right result or the right
 //! error.
 
-use crate::fixture::{SHORT, make, rotate, settings_with, show, split_with, tools};
+use crate::fixture::{
+    SHORT, decode_both_ways, make, rotate, settings_with, show, split_with, tools,
+};
 use std::path::{Path, PathBuf};
 use transcode::ffmpeg::Failure;
 use transcode::film::{segments, verify};
@@ -139,6 +141,10 @@ fn transcode_all(options: impl Fn(usize) -> Vec<String>) {
     for (number, film) in corpus().iter().enumerate() {
         let dir = tempfile::tempdir().unwrap();
         let source = film.make(dir.path());
+        // Transport streams are always decoded twice.
+        if !film.name.ends_with(".ts") {
+            let _some_are_refused = decode_both_ways(&source);
+        }
         let options = options(number);
         faults.extend(options.iter().filter_map(|it| film.fault(&source, it)));
     }

@@ -5,17 +5,22 @@ use clap::{Args as _, FromArgMatches as _};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use transcode::ffmpeg::{Failure, Tools};
+use transcode::ffmpeg::{Failure, Tools, probe};
 use transcode::film::encode::{self, Encoded};
 use transcode::film::plan::Plan;
 use transcode::film::recipe::Recipe;
 use transcode::film::settings::Settings;
+use transcode::film::sync::{self, Decoded};
+use transcode::film::tracks::Selection;
 use transcode::film::verify::{self, Check};
 use transcode::film::{extras, join, plan_film, split};
 
 pub(crate) const PICTURE: &str = "-f lavfi -i testsrc2=s=160x96:r=25:d=3";
 pub(crate) const SOUND: &str = "-f lavfi -i sine=frequency=440:sample_rate=48000:duration=3";
 pub(crate) const SHORT: &str = "-f lavfi -i testsrc2=s=160x96:r=25:d=0.4";
+/// A message of H.264 with a closed caption.
+pub(crate) const CAPTION: &[u8] =
+    b"\0\0\x01\x06\x04\x14\xb5\0\x31GA94\x03\x43\xff\xfc\x94\x25\xfc\xc8\xe9\xfc\x94\xad\xff\x80";
 
 /// Returns a command that runs ffmpeg or ffprobe.
 pub(crate) fn program(name: &str) -> Command {
@@ -68,6 +73,17 @@ pub(crate) fn show(film: &Path, entries: &str) -> String {
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     text.lines().collect::<Vec<_>>().join(" ")
+}
+
+/// Decodes a film like the checks, and asserts that separate decodes by ffprobe and ffmpeg give the same.
+pub(crate) fn decode_both_ways(film: &Path) -> Result<Decoded, Failure> {
+    let tools = tools();
+    let contents = probe::read(&tools, film)?;
+    let miniatures = sync::miniatures(&tools, film, &contents.streams.video.appearance)?;
+    let decoded = sync::decode(&tools, film, &Selection::default(), None).unwrap();
+    assert_eq!(decoded.contents, contents, "{film:?}");
+    assert!(decoded.miniatures == miniatures, "{film:?}");
+    Ok(decoded)
 }
 
 /// A film that is split.

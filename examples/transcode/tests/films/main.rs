@@ -8,6 +8,7 @@ mod fixture;
 mod inspect;
 mod matroska;
 mod mp4;
+mod one_decode;
 #[path = "../programs/mod.rs"]
 mod programs;
 mod properties;

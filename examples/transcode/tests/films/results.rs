@@ -1,8 +1,8 @@
 //! Ladders, codecs, quality, tracks and packages.
 
 use crate::fixture::{
-    PICTURE, SHORT, failed, insert, make, refusal, settings_with, show, source, split_with, tools,
-    transcode_with,
+    CAPTION, PICTURE, SHORT, failed, insert, make, refusal, settings_with, show, source,
+    split_with, tools, transcode_with,
 };
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -163,8 +163,6 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
 #[test]
 #[ignore = "needs ffmpeg"]
 fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
-    const CAPTION: &[u8] =
-        b"\0\0\x01\x06\x04\x14\xb5\0\x31GA94\x03\x43\xff\xfc\x94\x25\xfc\xc8\xe9\xfc\x94\xad\xff\x80";
     let args = format!("{SHORT} -preset ultrafast");
     let (dir, raw) = source(&args, "film.h264");
     // A message with a caption precedes each slice.
