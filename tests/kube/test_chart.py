@@ -52,6 +52,15 @@ class ChartTest(unittest.TestCase):
         self.assertIn("/v1/queues/w/scaling?slots=1", text)
         self.assertNotIn("kubernetes\n          - secrets", text)
 
+    def test_the_values_of_the_transcoder_work_with_a_volume_and_with_a_bucket(self):
+        volume = (ROOT / "examples/transcode/kubernetes/values.yaml").read_text()
+        bucket = re.sub(r"  existingClaim: .*\n#(.*\n)#", r"\1", volume)
+        for values, store in (volume, 'claimName: "films"'), (bucket, '(?s)"s3://my-bucket/blobs".*name: "my-bucket"'):
+            text = run("helm", "template", CHART, "--kube-version=1.34.0", "--values", "-", stdin=values)
+            self.assertRegex(text, store)
+            self.assertRegex(text, r'"work","transcode",.*"--","/transcode","item"')
+            self.assertIn(f"image: example/transcode:{VERSION}", text)
+
     def test_the_command_receives_the_variables_of_its_entry_but_no_settings(self):
         env = [{"name": "MODEL", "value": "big"}, {"name": "QUORATE_LOG", "value": "debug"}]
         self.assertIn('"/work/jobs","--env=MODEL","--","/w"', self.rendered({"workers": [WORKER | {"env": env}]}))

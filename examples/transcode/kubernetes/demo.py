@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Transcodes a film on Kubernetes while a node with a worker and the Raft leader loses power, and checks the result."""
+"""Transcodes a film on Kubernetes while a node with a worker and the Raft leader loses power, and then a folder."""
 
 import argparse
 import json
@@ -25,6 +25,21 @@ NAMESPACE = "quorate-demo"
 QUEUE = "quorate-work-queue"
 RESULT = Path("target/demo-kubernetes/film.mp4")
 TIMEOUT_S = 900
+# The films of the demo are small, and so can its nodes be.
+REQUESTS = {"cpu": "250m", "memory": "256Mi", "ephemeral-storage": "256Mi"}
+# The files pass through the servers, as they do from a user's computer.
+FOLDER_SCRIPT = """
+unset QUORATE_BLOBS
+cd /tmp
+install --directory films/trip
+/transcode test-film --seconds 3 films/a.mp4
+/transcode test-film --seconds 4 films/trip/b.mp4
+echo notes > films/notes.txt
+/transcode run films --output small --patience 300
+/transcode run films --output small --patience 300
+/transcode verify small/trip/b.mp4 --source films/trip/b.mp4
+"""
+FOLDER_SUMMARIES = "2 transcoded, 0 unchanged, 0 failed", "0 transcoded, 2 unchanged, 0 failed"
 
 
 def run(*command: str, stdin: str | None = None) -> str:
@@ -73,14 +88,15 @@ class Demo:
             *helm,
             "--set-string",
             f"image.registry={self.registry or ''}",
+            f"--set-json=workers[0].resources.requests={json.dumps(REQUESTS)}",
             "-f",
             "-",
             stdin=self.manifest("values.yaml"),
         )
         self.quorate("queue", "set", "transcode", "--lease", "10s")
 
-    def film_has_ended(self) -> bool:
-        return self.pods()["film"]["status"]["phase"] in ("Succeeded", "Failed")
+    def has_ended(self, pod: str) -> bool:
+        return self.pods()[pod]["status"]["phase"] in ("Succeeded", "Failed")
 
     def fail_a_node(self) -> str:
         """Waits until a worker away from the film's pod has a job, and lets its node fail. Returns the node."""
@@ -101,7 +117,7 @@ class Demo:
         def began() -> int:
             return self.kubectl("logs", worker).count('"job begins"')
 
-        until("the worker has a job", lambda: began() >= 2 or self.film_has_ended())
+        until("the worker has a job", lambda: began() >= 2 or self.has_ended("film"))
         if self.registry:
             print(f"Deleting {' and '.join(victims)} without a grace period", flush=True)
             self.kubectl("delete", "pod", "--grace-period=1", "--wait=false", *victims)
@@ -128,14 +144,29 @@ class Demo:
             print(f"  {'ok' if passed else 'FAILED':6}  {name:14}  {seen}")
         return all(passed for _, passed, _ in checks)
 
+    def succeeds(self, pod: str) -> bool:
+        until(f"the {pod} is done", lambda: self.has_ended(pod))
+        print(self.kubectl("logs", pod))
+        return bool(self.pods()[pod]["status"]["phase"] == "Succeeded")
+
+    def transcode_a_folder(self) -> bool:
+        print("Transcoding a folder, and repeating the command", flush=True)
+        pod = json.loads(
+            self.kubectl("create", "--dry-run=client", "-o=json", "-f=-", stdin=self.manifest("film.yaml"))
+        )
+        pod["metadata"]["name"] = "folder"
+        # The scheduler may not have noticed the failed node yet.
+        pod["spec"]["nodeName"] = self.pods()["film"]["spec"]["nodeName"]
+        pod["spec"]["containers"][0] |= {"command": ["/bin/sh", "-ec"], "args": [FOLDER_SCRIPT]}
+        self.kubectl("apply", "-f", "-", stdin=json.dumps(pod))
+        return self.succeeds("folder") and all(it in self.kubectl("logs", "folder") for it in FOLDER_SUMMARIES)
+
     def run(self) -> bool:
         self.install()
         print("Transcoding the test film", flush=True)
         self.kubectl("apply", "-f", "-", stdin=self.manifest("film.yaml"))
         self.fail_a_node()
-        until("the film is done", self.film_has_ended)
-        print(self.kubectl("logs", "film"))
-        return self.pods()["film"]["status"]["phase"] == "Succeeded" and self.audit()
+        return self.succeeds("film") and self.audit() and self.transcode_a_folder()
 
 
 def on_own_cluster() -> bool:
