@@ -7,18 +7,22 @@ import cli_wheel
 import oci
 from files import File, compressed, tar, tree
 
-PROGRAMS = ("quorate", "quorate-exec", "quorate-bench")
+PROGRAMS = ("quorate", "quorate-exec", "quorate-bench", "transcode")
+NOT_IN_WHEEL = ("quorate-bench", "transcode")
 
 
 def pack_programs(work: Path, to: Path, version: str, arch: str) -> None:
     programs = {name: File((work / arch / "stripped" / name).read_bytes(), is_program=True) for name in PROGRAMS}
     boms = {path.name: File(path.read_bytes()) for path in sorted((work / arch / "quorate").glob("*.cdx.json"))}
+    boms["transcode.cdx.json"] = File((work / arch / "transcode.cdx.json").read_bytes())
+    (to / f"transcode-{version}-linux-{arch}.cdx.json").write_bytes(boms["transcode.cdx.json"].content)
     top = f"quorate-{version}-linux-{arch}"
     files = tree(work / "share", f"{top}/share")
     files |= {f"{top}/bin/{name}": file for name, file in programs.items()}
     files |= {f"{top}/share/doc/quorate/{name}": file for name, file in boms.items()}
     (to / f"{top}.tar.gz").write_bytes(compressed(tar(files)))
-    del programs["quorate-bench"], boms["quorate-bench.cdx.json"]
+    for name in NOT_IN_WHEEL:
+        del programs[name], boms[f"{name}.cdx.json"]
     cli_wheel.write(to, version, arch, programs, boms)
 
 

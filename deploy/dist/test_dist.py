@@ -18,6 +18,7 @@ DIST = (ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "dist").resolve()
 VERSION = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[1]
 # Emulation is slow.
 TIMEOUT = 180
+INSTALL_TIMEOUT = 1200
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("QUORATE_", "PYTHON"))}
 IMAGES = {"quorate": "quorate"} | {it: f"quorate-{it}" for it in ("leader-election", "work-queue", "scatter-gather")}
 
@@ -42,8 +43,8 @@ class DistTest(unittest.TestCase):
     def setUp(self):
         self.dir = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="quorate-dist-")))
 
-    def run_program(self, *command, succeeds=True, **variables):
-        options = {"cwd": self.dir, "env": ENVIRONMENT | variables, "timeout": TIMEOUT}
+    def run_program(self, *command, succeeds=True, timeout=TIMEOUT, **variables):
+        options = {"cwd": self.dir, "env": ENVIRONMENT | variables, "timeout": timeout}
         done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
         self.assertEqual(done.returncode == 0, succeeds, done.stdout + done.stderr)
         return done.stdout
@@ -109,6 +110,34 @@ class DistTest(unittest.TestCase):
         for program in (self.dir / "bin").iterdir():
             self.assertNotIn("INTERP", self.run_program("readelf", "--program-headers", program))
             self.assertFalse(str(ROOT).encode() in program.read_bytes(), f"{program.name} has a path of this host")
+
+    def test_each_archive_has_the_transcoder_with_its_bill_of_materials(self):
+        for arch, machine in ("x86_64", 62), ("aarch64", 183):
+            content = self.unpack(arch).with_name("transcode").read_bytes()
+            self.assertEqual(int.from_bytes(content[18:20], "little"), machine)
+            bom = (DIST / f"transcode-{VERSION}-linux-{arch}.cdx.json").read_text()
+            self.assertIn(hashlib.sha256(content).hexdigest(), bom)
+            self.assertEqual(bom, (self.dir / "share/doc/quorate/transcode.cdx.json").read_text())
+
+    def test_the_dockerfile_of_the_archive_transcodes_a_folder_with_the_ffmpeg_of_debian(self):
+        self.unpack("x86_64")
+        base, image = (f"{self.dir.name.replace('_', 'x')}:{tag}" for tag in ("debian", "transcode"))
+        # This base needs no registry of images.
+        self.run_program(ROOT / "tools/install-debian.sh", "debootstrap", "debootstrap", "debian-archive-keyring")
+        self.run_program("debootstrap", "--variant=minbase", "bookworm", "debian", timeout=INSTALL_TIMEOUT)
+        self.run_program("sh", "-c", f"tar -c -C debian . | docker import - {base}")
+        self.addCleanup(self.run_program, "docker", "image", "rm", base)
+        options = "--file=share/transcode/Dockerfile", f"--build-arg=BASE={base}", f"--tag={image}"
+        self.run_program(ROOT / "deploy/images/docker-build", *options, "bin", timeout=INSTALL_TIMEOUT)
+        self.addCleanup(self.run_program, "docker", "image", "rm", image)
+        script = "cd /tmp; mkdir in; /transcode test-film --seconds 3 in/a.mp4; /transcode run in --output out --local"
+        output = self.run_program("docker", "run", "--rm", "--network=none", "--entrypoint=sh", image, "-ec", script)
+        self.assertIn("1 transcoded, 0 unchanged, 0 failed", output)
+
+    def test_the_chart_accepts_the_values_of_the_archive(self):
+        self.unpack("x86_64")
+        helm = tool("kubernetes-helm=4", "helm"), "template", DIST / f"chart-quorate-{VERSION}.tgz"
+        self.assertIn('"/transcode","item"', self.run_program(*helm, "--values=share/transcode/values.yaml"))
 
     def test_three_nodes_on_arm_keep_a_job_through_the_loss_of_their_leader(self):
         self.run_program(ROOT / "tools/install-debian.sh", "qemu-aarch64-static", "qemu-user-static")
