@@ -20,7 +20,7 @@ export INPUT
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --target-dir "$(TARGET)" --no-default-features -p transcode
 RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-postgres lint features package deny clean
+.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-postgres lint features package install-test deny clean
 
 include tests/steps.mk tests/soak.mk
 
@@ -85,7 +85,7 @@ demo-ladder: ## the same with three renditions in HLS, a target for their qualit
 
 # Unlike a test, a demo installs what it lacks.
 demo-kubernetes: NEEDS_EXAMPLES :=
-demo-kubernetes: e2e-images ## transcode a film with the Helm chart on a test cluster while a node loses power; REGISTRY=… uses the current context of kubectl
+demo-kubernetes: e2e-images ## transcode a film with the Helm chart on a test cluster while a node loses power, and then a folder; REGISTRY=… uses the current context of kubectl
 	[ -n "$${REGISTRY:-}" ] || { tests/kube/cluster check && tests/kube/cluster install; }
 	examples/transcode/kubernetes/demo.py $${REGISTRY:+--registry "$$REGISTRY"}
 
@@ -200,6 +200,14 @@ features: ## compile each published crate with each of its features and each pai
 package: ## package the published crates, build them and their docs, and run the programs of the READMEs; needs Python
 	tools/check-crates.py contents
 	tools/check-crates.py readmes
+
+install-test: ## install the transcoder of the last commit from a git URL, and transcode a folder with it; needs Python and ffmpeg
+	$(call NEEDS,python3)
+	$(USE_FFMPEG)
+	root=$$(mktemp -d)
+	trap 'rm -rf "$$root"' EXIT
+	(cd "$$root" && $(CARGO) install --locked --git "file://$(CURDIR)" transcode --root "$$root" --target-dir "$(abspath $(TARGET))/install")
+	$(TEST_BATCH) "$$root/bin/transcode" --only folder
 
 deny: ## check the licenses, sources and known vulnerabilities of dependencies with cargo-deny, which is installed if it is missing
 	tools/install-cargo-tool.sh cargo-deny $(TOOLS)/cargo-deny

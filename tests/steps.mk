@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-batch test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-images-long test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-batch-long test-images-long test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -31,6 +31,8 @@ CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }
 NEEDS = for program in $1; do tools/find-program.sh $$program > /dev/null; done
+USE_FFMPEG := ffmpeg=$$(tools/find-program.sh ffmpeg); [ "$$ffmpeg" -ef "$$(command -v ffmpeg)" ] || PATH=$${ffmpeg%/*}:$$PATH
+TEST_BATCH := PYTHONPATH=tests/upgrade examples/transcode/tests/batch.py
 LACKS = { echo '$1 is missing; run make setup FULL=1' >&2; exit 116; }
 NEEDS_CLUSTER := $(call NEEDS,kubelet catatonit conntrack)
 # The scripts that build the images of the examples would install these programs.
@@ -128,6 +130,11 @@ test-pipelines-long: test-build-all
 	tests/pipelines/sequences.py $(BIN)/quorate --seed 100 --seeds 5 --steps 20
 	tests/pipelines/counts.py $(BIN)/quorate --modes bucket --films 10
 	tests/pipelines/sequences.py $(BIN)/quorate --modes bucket --seed 200 --steps 20
+
+test-batch test-batch-long: test-build-all
+	$(call NEEDS,python3)
+	$(USE_FFMPEG)
+	$(TEST_BATCH) $(BIN)/transcode $(if $(filter %-long,$@),--quorate $(BIN)/quorate --full)
 
 # ENGINE=podman runs the same tests with Podman.
 test-images test-images-long: test-build-all

@@ -30,6 +30,7 @@ jobs:
           - soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
           - soak-limits soak-queue-faults soak-other-faults soak-containers soak-sizes soak-kubernetes
           - soak-tests soak-films
+          - install-test
           - deny
     steps:
       - uses: actions/checkout@v5
