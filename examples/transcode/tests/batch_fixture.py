@@ -204,7 +204,8 @@ class Case:
         return {it: it.lstat().st_ctime_ns for root in roots for it in root.rglob("*")}
 
     def results(self, directory: str = "out") -> set[str]:
-        return {it for it in files_below(self.dir / directory) if not re.fullmatch(r"\.transcode/\w+\.json", it)}
+        records = r"\.transcode/([\w.]+\.json|staging\.lock)"
+        return {it for it in files_below(self.dir / directory) if not re.fullmatch(records, it)}
 
     def frames(self, name: str) -> int:
         path = self.dir / name

@@ -12,9 +12,11 @@ use crate::film::recipe;
 use crate::film::summary::Summary;
 use crate::film::verify::{self, Check};
 use crate::item::Request;
+use crate::job::history;
 use crate::job::start::Film;
 use crate::run;
 use anyhow::Context as _;
+use quorate_work_queue::State as JobState;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -89,7 +91,15 @@ impl Batch<'_> {
                     .await;
             }
             Ok((_, checks)) => (failed_checks(&checks), Some(staging.path())),
-            Err(error) if is_refusal(&error) => (format!("{error:#}"), None),
+            Err(error) if is_refusal(&error) => {
+                // The error names the run and its jobs, which are about to be removed.
+                let dead = film.jobs(Some(JobState::Dead)).await.unwrap_or_default();
+                let said = dead.iter().find_map(history::refusal);
+                (
+                    said.map_or_else(|| format!("{error:#}"), str::to_owned),
+                    None,
+                )
+            }
             Err(error) => return Err(error),
         };
         Err(refusal(self.remember(task, content, reason, result).await?))

@@ -21,7 +21,7 @@ use std::process::Command;
 /// Maximum difference between the announced and the read end of a stream. Containers estimate the end of the sound.
 const ANNOUNCED_TOLERANCE_S: f64 = 0.5;
 /// Errors of the decoders that are reported. The first ones contain the cause.
-const ERRORS_MAX: usize = 3;
+pub(crate) const ERRORS_MAX: usize = 3;
 /// The number of packets after the first frame that can refer to packets before it. H.264 and HEVC keep at most 16
 /// pictures.
 const REFERENCES_MAX: usize = 16;

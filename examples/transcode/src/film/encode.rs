@@ -8,8 +8,8 @@ use super::mp4::{self, Header};
 use super::plan::Chunk;
 use super::quality::{self, Quality};
 use super::recipe::Recipe;
-use crate::ffmpeg::tool;
 use crate::ffmpeg::{Failure, Tools};
+use crate::ffmpeg::{probe, tool};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -185,6 +185,7 @@ impl Encoder<'_> {
 pub(super) fn run_decoder(command: Command, from_packets: bool) -> Result<(), Failure> {
     let mut errors = tool::lines(command, |_| {})?.first;
     errors.retain(|text| text.starts_with("[h264]"));
+    errors.truncate(probe::ERRORS_MAX);
     match from_packets && !errors.is_empty() {
         true => Err(damaged(&errors.join("; "))),
         false => Ok(()),

@@ -1,7 +1,7 @@
 //! The jobs of a film and their attempts, as the queue recorded them.
 
 use super::start::{Film, LABEL};
-use crate::item::{ENCODE, Piece, SPLIT};
+use crate::item::{ENCODE, EXIT_UNREADABLE, Piece, SPLIT};
 use quorate_core::error::Error;
 use quorate_work_queue::JobFilter;
 use quorate_work_queue::machine::{Attempt, AttemptOutcome, JobView, State};
@@ -83,6 +83,13 @@ pub fn outcomes(view: &JobView, outcome: AttemptOutcome) -> usize {
 /// Returns the duration of an attempt in seconds, by the clock of the queue.
 pub fn seconds(attempt: &Attempt) -> Option<f64> {
     Some(attempt.ended?.saturating_ms_since(attempt.started) as f64 / 1e3)
+}
+
+/// Returns why a worker has refused the input of a job, if it has.
+pub(crate) fn refusal(view: &JobView) -> Option<&str> {
+    let last = view.attempts.last()?;
+    let said = last.log_tail.trim().lines().last().unwrap_or(&last.error);
+    (last.exit_code == Some(EXIT_UNREADABLE.into())).then_some(said)
 }
 
 /// Returns the last error of a dead job.

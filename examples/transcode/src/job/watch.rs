@@ -4,7 +4,7 @@ use super::history;
 use super::start::Film;
 use crate::ffmpeg::Failure;
 use crate::film::summary::Summary;
-use crate::item::{self, ENCODE, EXIT_UNREADABLE, SPLIT, SUMMARY_FILE};
+use crate::item::{self, ENCODE, SPLIT, SUMMARY_FILE};
 use anyhow::{Context as _, anyhow, bail};
 use futures::TryStreamExt as _;
 use quorate_work_queue::{Blobs, RunState, RunView, StageState};
@@ -136,14 +136,12 @@ impl Film {
         for id in view.stages.iter().flat_map(|stage| &stage.dead_jobs) {
             let job = self.queue.get(*id).await?;
             let (name, reason) = (history::name(&job), history::reason(&job));
-            let last = job.attempts.last();
-            let refusal = last.filter(|it| it.exit_code == Some(EXIT_UNREADABLE.into()));
-            let said = refusal.and_then(|it| it.log_tail.trim().lines().last());
+            let said = history::refusal(&job);
             if let (SPLIT, Some(said)) = (&*name, said) {
                 return Ok(Failure::unreadable(format!("the film is refused: {said}")).into());
             }
             text += &format!("\n  {name} ({id}): {reason}");
-            is_unreadable |= refusal.is_some();
+            is_unreadable |= said.is_some();
         }
         Ok(match is_unreadable {
             true => Failure::Unreadable(text).into(),
