@@ -29,6 +29,15 @@ pub(crate) fn clock(seconds: f64) -> String {
     }
 }
 
+/// Formats a time with its units.
+pub(crate) fn duration(seconds: f64) -> String {
+    match seconds.round() as u64 {
+        ..60 => clock(seconds),
+        whole @ ..3600 => format!("{} min {} s", whole / 60, whole % 60),
+        whole => format!("{} h {} min", whole / 3600, whole / 60 % 60),
+    }
+}
+
 /// Formats a number of bytes.
 pub(crate) fn size(bytes: u64) -> String {
     match bytes as f64 {

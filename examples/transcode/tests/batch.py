@@ -103,7 +103,8 @@ def dry_run(case: Case) -> None:
     case.write("in/README")
     (case.dir / "in/link").symlink_to("../far")
     (case.dir / "in/a/loop").symlink_to("..")
-    command = forecast(case, "3 to transcode, 0 unchanged")
+    (case.dir / "in/.cache").symlink_to("gone")
+    command = forecast(case, "3 to transcode, 0 unchanged, 0 would fail")
     for word in "out/a/b.mp4", "out/bare.mp4", "out/link/c.mp4", ".hidden", "@eaDir":
         assert word in command.text() + command.text("err"), word
     for paths, count in ("in/a/b.MOV far --output out --report r.html", 2), ("in/a/b.MOV --output out/", 1):
@@ -148,6 +149,22 @@ def ctrl_c(case: Case) -> None:
     case.check_no_state()
 
 
+def obstacle(case: Case) -> None:
+    """A film keeps its chunks while a file is in the way of its result. --again continues it too."""
+    film = case.film("in/a.mp4", seconds=4)
+    hold, command = case.hold(film), case.start("--again")
+    command.until("only one chunk is left", lambda: case.is_held(film))
+    command.process.kill()
+    command.exits(-signal.SIGKILL)
+    hold.unlink()
+    foreign = case.write("out/a.mp4")
+    case.start("--again").ends(failed=1)
+    foreign.unlink()
+    case.start("--again").ends(done=1)
+    assert case.encodes()[film.rate] <= 2
+    case.check_no_state()
+
+
 def space(case: Case) -> None:
     """At most --at-once sources are stored, and no copy of a delivered film."""
 
@@ -171,6 +188,48 @@ def space(case: Case) -> None:
     hold.unlink()
     command.ends(done=4)
     case.check_no_state()
+
+
+def refused_space(case: Case) -> None:
+    """The copies of a refused film are freed, although one of its chunks was still running."""
+    refused, other = case.film("in/a.mp4", seconds=2), case.film("in/b.mp4")
+    (case.control / f"hold-{refused.rate}-1").touch()
+    case.fail(refused)
+    hold, command = case.hold(other), case.start("--at-once=1")
+    command.until("the next film is held", lambda: case.is_held(other))
+    picture = refused.path.read_bytes()[packets(refused.path)[1]]
+    assert not [name for name, it in case.contents(".quorate").items() if picture in it]
+    hold.unlink()
+    command.ends(done=1, failed=1)
+
+
+def full_disk(case: Case) -> None:
+    """A full disk stops the batch with that reason, also at its start, and costs no chunks."""
+    (state := case.dir / ".quorate").mkdir()
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=50m", "tmpfs", state], check=False).returncode:
+        print("full_disk: skipped, because it cannot mount a disk")
+        return
+    case.stack.callback(subprocess.run, ["umount", "--lazy", state])
+    film = case.film("in/a.mp4", seconds=4)
+    hold, command = case.hold(film), case.start()
+    command.until("only one chunk is left", lambda: case.is_held(film))
+    with suppress(OSError):
+        (state / "filler").write_bytes(bytes(50 << 20))
+    hold.unlink()
+    assert "make room" in command.exits(1).text("err")
+    assert "make room" in case.start().exits(1).text("err")
+    (state / "filler").unlink()
+    case.start().ends(done=1)
+    assert case.encodes()[film.rate] <= 2
+
+
+def missing_encoder(case: Case) -> None:
+    """An ffmpeg without the encoder is refused before any work."""
+    case.film("in/a.mp4")
+    wrapper = case.base / "bin/ffmpeg"
+    wrapper.write_text(wrapper.read_text().rstrip() + " | grep -v libx264\n")
+    assert "libx264" in case.start().exits(os.EX_UNAVAILABLE).text("err")
+    assert not (case.dir / "out").exists()
 
 
 def skips(case: Case) -> None:
@@ -251,6 +310,9 @@ def failed_check(case: Case) -> None:
         assert "quality" in case.start("--quality=psnr=99", *options).ends(failed=1).text()
         assert bool(case.encodes()) == encodes, case.encodes()
         case.check_results({"a.failed.mp4": film})
+    (link := case.dir / "in/z.mp4").symlink_to("../out/a.failed.mp4")
+    assert "among the sources" in case.start().exits(REFUSED).text("err")
+    link.unlink()
     case.start().ends(done=1)
     case.check_results({"a.mp4": film})
 
@@ -422,6 +484,7 @@ def pipeline(case: Case) -> None:
 
 QUICK = [folder, refusals, dry_run, foreign_file]
 ALL = [*QUICK, late_foreign_file, ctrl_c, space, skips, edited_result, other_source, ladder, failed_check, damage]
+ALL += [obstacle, refused_space, full_disk, missing_encoder]
 ALL += [changing_source, report, one_film, lock, terminal, cluster, from_bucket, to_bucket, pipeline]
 
 

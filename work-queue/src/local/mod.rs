@@ -51,6 +51,8 @@ pub async fn start(dir: &Path) -> Result<Queue, StartError> {
 
 /// Prepares a state that a killed process or an older version may have left.
 pub async fn recover(queue: &Queue, dir: &Path) -> Result<(), Error> {
+    // The next steps need room on the disk.
+    leftovers::remove(&dir.join("work"), &dir.join("blobs"));
     forget_killed_worker(queue).await?;
     // Until the newest machine level is active, the state rejects the newer requests.
     let upgraded = async {
@@ -64,7 +66,6 @@ pub async fn recover(queue: &Queue, dir: &Path) -> Result<(), Error> {
         "{} was not upgraded in time; check that its disk has room, and repeat the command",
         dir.display()
     );
-    leftovers::remove(&dir.join("work"), &dir.join("blobs"));
     Ok(())
 }
 

@@ -10,11 +10,13 @@ use crate::ffmpeg::streams;
 use crate::film::recipe;
 use crate::film::segments::{MANIFEST, MASTER};
 use crate::job::blocking;
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
 
 /// The number of films that are examined at the same time. More would make a hard disk seek.
 pub(super) const AT_ONCE: usize = 4;
+/// The length of the part of a key that identifies the name of the result.
+pub(super) const PREFIX: usize = 16;
 
 /// A film that needs work.
 pub(super) struct Task<'a> {
@@ -50,7 +52,7 @@ impl Batch<'_> {
             source: &source.file,
             good,
             failed,
-            key: String::new(),
+            key: self.key_prefix(source),
             extent: None,
         };
         let state = match &source.problem {
@@ -67,6 +69,12 @@ impl Batch<'_> {
             state,
         };
         (row, task)
+    }
+
+    /// Returns the start of each [`Task::key`] of a film.
+    pub(super) fn key_prefix(&self, source: &Source) -> String {
+        let name = names::result(&source.name, &self.settings);
+        short_hash(name.as_os_str().as_encoded_bytes())[..PREFIX].to_owned()
     }
 
     /// Completes the task, and returns the state of its film.
@@ -87,13 +95,12 @@ impl Batch<'_> {
         {
             bail!("{reason}\nAn earlier run found this; --retry encodes the film again.");
         }
-        task.key = short_hash(&serde_json::to_vec(&(
-            task.good.name.as_os_str(),
+        task.key += &short_hash(&serde_json::to_vec(&(
             record::essence(&self.settings),
             [good, failed].map(|it| it.map_or(0, |it| it.generation)),
-            again.then(rand::random::<u64>),
         ))?);
         if let File::Local(path) = task.source {
+            std::fs::File::open(path).context("cannot read it")?;
             task.extent = self.probe(path).await?;
         }
         Ok(state)

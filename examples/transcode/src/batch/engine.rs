@@ -1,6 +1,7 @@
 //! The queue that encodes the films: a cluster, or the one of `--local`.
 
-use super::local::{Local, Room};
+use super::local::Local;
+use super::space::Room;
 use crate::item::Request;
 use crate::job::start::{self, Film};
 use crate::job::{self, watch};
@@ -12,7 +13,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
-/// The time in which the cluster must respond at the start of a command.
+/// The time in which the cluster must respond at the start of a command, and after a film has failed.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Engine<'a> {
@@ -98,7 +99,10 @@ impl<'a> Engine<'a> {
             key.as_bytes(),
         );
         match self.local {
-            Some(local) => local.add(key, Box::pin(start)).await,
+            Some(local) => {
+                local.define(key, self.name).await?;
+                local.add(key, Box::pin(start)).await
+            }
             None => start.await,
         }
     }
@@ -126,7 +130,7 @@ impl<'a> Engine<'a> {
                         let _needs_a_role = film.run.cancel().await;
                     }
                 }
-                (None, _) => _ = self.queue.blob_store().await?,
+                (None, _) => _ = self.queue.clone().timeout(CONNECT_MAX).blob_store().await?,
             }
             anyhow::Ok(())
         };

@@ -16,7 +16,8 @@ use crate::job::history;
 use crate::job::start::Film;
 use crate::run;
 use anyhow::Context as _;
-use quorate_work_queue::State as JobState;
+use quorate_work_queue::{BlobError, State as JobState};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -53,6 +54,10 @@ impl Batch<'_> {
         let version = task.source.version();
         let source = self.on_disk(task.source, download.path()).await?;
         check_directory(&source, staging.path())?;
+        if let Some(dir) = self.output.nearest_directory(&task.good) {
+            check_directory(&source, &dir)?;
+        }
+        let tools = self.tools.clone().with_scratch(download.path());
         let request = self.request(task, &source).await;
         let (film, copy) = engine.start(&task.key, &source, &request).await?;
         let film = started.insert(film);
@@ -66,11 +71,14 @@ impl Batch<'_> {
             film.follow(Duration::MAX, |it| self.screen.progress(task.at, it))
                 .await?;
             self.screen.step(task.at, "checking");
-            let summary = film.fetch(engine.blobs(), staging.path()).await?;
+            let summary = film
+                .fetch(engine.blobs(), staging.path())
+                .await
+                .map_err(|it| unfetched(it, staging.path()))?;
             let checks = match self.options.skips_checks {
                 true => Vec::new(),
                 false => {
-                    run::check(self.tools, &source, staging.path(), &summary)
+                    run::check(&tools, &source, staging.path(), &summary)
                         .await?
                         .checks
                 }
@@ -187,6 +195,23 @@ impl Batch<'_> {
             .await;
         recorded.context(reason.clone())?;
         Ok(reason)
+    }
+}
+
+/// Replaces the advice of `--again`, which would repeat all films. Only a new run helps against a lost file.
+fn unfetched(error: anyhow::Error, dir: &Path) -> anyhow::Error {
+    match error.downcast::<BlobError>() {
+        Ok(lost @ (BlobError::Missing { .. } | BlobError::Damaged { .. })) => {
+            refusal(format!("the encoded film is lost: {lost}"))
+        }
+        Ok(BlobError::Failed { error, .. }) if error.kind() == ErrorKind::StorageFull => {
+            anyhow::anyhow!(
+                "the disk of {} has no room for the result; free some, and repeat the command",
+                shown(dir.parent().unwrap_or(dir))
+            )
+        }
+        Ok(error) => anyhow::anyhow!("cannot fetch the result: {error}"),
+        Err(error) => error,
     }
 }
 

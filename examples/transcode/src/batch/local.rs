@@ -4,29 +4,24 @@
 //! files of a pipeline only as a whole. All films share one queue.
 
 use super::file::{from_here, short_hash, shown};
+use super::space::{Room, Space, unless_full};
 use crate::ffmpeg::tether;
-use crate::job::start::Film;
-use crate::say;
-use anyhow::{Context as _, anyhow, ensure};
+use crate::job::start::{self, Film};
+use anyhow::{Context as _, anyhow};
 use quorate_core::log::LogError;
 use quorate_core::text::count;
 use quorate_work_queue::agent::{self, DisplayMode, JobExecutor};
 use quorate_work_queue::{
-    Blob, Blobs, CancellationToken, Code, Error, Queue, RunId, StartError, local,
+    Blob, Blobs, CancellationToken, Code, Error, Queue, RunId, RunView, StartError, limits, local,
 };
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::sync::{Mutex, RwLock};
+use tokio::sync::RwLock;
 
-/// At the end of a split, the source and its chunks are both in the store and in the directory of the worker.
-const COPIES: u64 = 4;
-/// The replica accepts new jobs only while this much is free, or a quarter of a small disk.
-const REPLICA_BYTES: u64 = 300 << 20;
-/// The time between two looks at the free space.
-const SPACE_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two looks at the jobs of a cancelled run.
+const INTERVAL: Duration = Duration::from_millis(50);
 /// The time in which the commands of the worker end.
 const STOP_MAX: Duration = Duration::from_secs(2);
 /// The time limit of a request. A sync of the log can wait for the copy of a large film.
@@ -40,19 +35,7 @@ pub(super) struct Local {
     begun: BTreeSet<String>,
     /// Uploads hold it until a run refers to their file, because the cleanup has no keep time here.
     uploads: RwLock<()>,
-    /// The space that the films in progress may still take.
-    reserved: Cell<u64>,
-    /// Films get space in their order, so that small ones do not keep a large one waiting.
-    admission: Mutex<()>,
-}
-
-/// The space of one film, until it is dropped.
-pub(super) struct Room<'a>(&'a Cell<u64>, u64);
-
-impl Drop for Room<'_> {
-    fn drop(&mut self) {
-        self.0.update(|it| it - self.1);
-    }
+    space: Space,
 }
 
 pub(super) fn cores() -> usize {
@@ -66,10 +49,18 @@ pub(super) fn directory(output: &Path) -> std::io::Result<PathBuf> {
 }
 
 impl Local {
-    /// Opens or creates a state, and discards its films except those with the `wanted` keys.
+    /// Opens or creates a state, and discards its films except those whose key `is_wanted`.
     pub(super) async fn open(
         dir: PathBuf,
-        wanted: &BTreeSet<&str>,
+        is_wanted: impl Fn(&str) -> bool,
+        note: impl Fn(String),
+    ) -> anyhow::Result<Self> {
+        unless_full(Box::pin(Self::recover(dir, is_wanted, note))).await
+    }
+
+    async fn recover(
+        dir: PathBuf,
+        is_wanted: impl Fn(&str) -> bool,
         note: impl Fn(String),
     ) -> anyhow::Result<Self> {
         local::create(&dir).with_context(|| {
@@ -91,15 +82,14 @@ impl Local {
             .await?
             .into_iter()
             .map(|it| it.name.to_string());
-        let (begun, others): (BTreeSet<_>, _) = keys.partition(|it| wanted.contains(&**it));
+        let (begun, others): (BTreeSet<_>, _) = keys.partition(|it| is_wanted(it));
         let this = Self {
             dir,
             queue: queue.blobs(blobs.clone()).timeout(REQUEST_MAX),
             blobs,
             begun,
             uploads: RwLock::default(),
-            reserved: Cell::default(),
-            admission: Mutex::default(),
+            space: Space::default(),
         };
         for key in &others {
             this.remove(key).await?;
@@ -108,7 +98,7 @@ impl Local {
         for (verb, keys, rest) in [
             ("Continuing", &this.begun, ""),
             (
-                "Discarding the chunks of",
+                "Freeing the copies of",
                 &others,
                 ", which this one does not need",
             ),
@@ -121,6 +111,14 @@ impl Local {
             }
         }
         Ok(this)
+    }
+
+    /// Stores the pipeline of a film, whose jobs are in the queue `name`.
+    pub(super) async fn define(&self, key: &str, name: &str) -> anyhow::Result<()> {
+        let mut spec = start::definition(name)?;
+        // An encoded film can wait for the command that checks and delivers it.
+        spec.retention_ms = Some(*limits::RETENTION_MS.end());
+        Ok(self.queue.put_pipeline(key, spec).await?)
     }
 
     pub(super) fn has_begun(&self, key: &str) -> bool {
@@ -144,7 +142,7 @@ impl Local {
             let _stop = stop.drop_guard_ref();
             Ok(work.await)
         };
-        let (_, outcome) = tokio::try_join!(worker, work)?;
+        let (_, outcome) = unless_full(Box::pin(async { tokio::try_join!(worker, work) })).await?;
         let is_empty = self.queue.pipelines().await.is_ok_and(|it| it.is_empty());
         self.queue.shutdown().await;
         if is_empty {
@@ -184,29 +182,9 @@ impl Local {
         Ok(config)
     }
 
-    /// Waits until the other films leave room for the copies of a source with this size. Fails if it does not fit alone.
+    /// See [`Space::reserve`].
     pub(super) async fn reserve(&self, key: &str, bytes: u64) -> anyhow::Result<Room<'_>> {
-        let (_turn, copies) = (self.admission.lock().await, bytes.saturating_mul(COPIES));
-        loop {
-            let disk = rustix::fs::statvfs(&self.dir)?;
-            let [free, all] =
-                [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
-            let needed = copies.saturating_add(REPLICA_BYTES.min(all / 4));
-            // Some file systems do not report their size.
-            if all == 0 || self.has_begun(key) || free.saturating_sub(self.reserved.get()) >= needed
-            {
-                self.reserved.update(|it| it + copies);
-                return Ok(Room(&self.reserved, copies));
-            }
-            ensure!(
-                self.reserved.get() > 0,
-                "the film needs {} of free space for {} in this directory, which has {}; free some, or run the command in a directory on another disk",
-                say::size(needed),
-                local::DIR,
-                say::size(free)
-            );
-            tokio::time::sleep(SPACE_INTERVAL).await;
-        }
+        self.space.reserve(bytes, self.has_begun(key)).await
     }
 
     /// Awaits the start of a film, and cancels the run of an earlier content of its source.
@@ -231,6 +209,17 @@ impl Local {
 
     async fn remove(&self, key: &str) -> Result<(), Error> {
         self.cancel(key, None).await?;
+        // A running job keeps all chunks until its worker notices the cancellation, or its lease expires.
+        let is_running = |run: &RunView| run.stages.iter().any(|it| it.counts.leased > 0);
+        while self
+            .queue
+            .runs(key, usize::MAX)
+            .await?
+            .iter()
+            .any(is_running)
+        {
+            tokio::time::sleep(INTERVAL).await;
+        }
         self.queue.clean_pipeline(key).await?;
         self.queue.delete_pipeline(key).await
     }

@@ -16,12 +16,13 @@ mod record;
 pub(crate) mod scan;
 mod screen;
 mod single;
+mod space;
 pub(crate) mod tally;
 
 pub use options::Options;
 
 use crate::demo::Verdict;
-use crate::ffmpeg::{Failure, Tools};
+use crate::ffmpeg::{self, Failure, Tools};
 use crate::film::recipe;
 use crate::film::settings::Settings;
 use crate::{report, say};
@@ -47,6 +48,9 @@ struct Batch<'a> {
 /// Runs `transcode run`, for one film or for a batch.
 pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     options.log_problems()?;
+    if options.local {
+        ffmpeg::check_encoder(tools, options.one.task.settings.codec.encoder())?;
+    }
     match options.is_batch() {
         true => Box::pin(run_batch(tools, options)).await,
         false => Box::pin(single::run(tools, options)).await,
@@ -82,7 +86,7 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
     let worked = match cluster {
         _ if options.dry_run => Ok(()),
         Some(engine) => batch.work(&engine, tasks).await,
-        None => batch.work_locally(tasks).await,
+        None => batch.work_locally(&found.sources, tasks).await,
     };
     let tally = Tally {
         rows: batch.screen.finish(),
@@ -118,13 +122,33 @@ impl Batch<'_> {
         tasks
     }
 
-    async fn work_locally(&self, mut tasks: Vec<Task<'_>>) -> anyhow::Result<()> {
+    async fn work_locally(
+        &self,
+        sources: &[Source],
+        mut tasks: Vec<Task<'_>>,
+    ) -> anyhow::Result<()> {
         let dir = local::directory(self.output.root())?;
         if tasks.is_empty() && !dir.exists() {
             return Ok(());
         }
-        let wanted = tasks.iter().map(|it| it.key.as_str()).collect();
-        let local = Local::open(dir, &wanted, |note| self.screen.line(note)).await?;
+        // A film that cannot be examined now, perhaps in an unreadable directory, may need its chunks later.
+        let failed = sources
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| self.screen.has_failed(*at));
+        let undecided = failed.map(|(_, it)| match it.problem {
+            Some(_) => String::new(),
+            None => self.key_prefix(it),
+        });
+        let undecided = Vec::from_iter(undecided);
+        let is_wanted = |key: &str| match tasks
+            .iter()
+            .find(|it| key.starts_with(&it.key[..decide::PREFIX]))
+        {
+            Some(task) => task.key == key,
+            None => undecided.iter().any(|it| key.starts_with(it)),
+        };
+        let local = Local::open(dir, is_wanted, |note| self.screen.line(note)).await?;
         // The worker continues these films at once.
         tasks.sort_by_key(|it| !local.has_begun(&it.key));
         let name = &self.options.one.queue;

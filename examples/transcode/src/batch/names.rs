@@ -3,6 +3,7 @@
 use super::file::{self, shown};
 use super::refusal;
 use super::scan::{self, Found, Source};
+use crate::destination::failure_path;
 use crate::film::settings::Settings;
 use crate::run::default_output;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +49,7 @@ pub(super) fn check_distinct(
         return Ok(());
     }
     let mut text =
-        "some films would get the same name; rename them, or give them different outputs:"
+        "some films would get the same name; rename them, or pass the directory above theirs:"
             .to_owned();
     for (first, second) in conflicts.iter().take(CONFLICTS_MAX) {
         let name = shown(&result(&first.name, settings));
@@ -73,10 +74,12 @@ pub(super) fn check_apart(found: &Found, output: &Path, settings: &Settings) -> 
     }
     for source in found.sources.iter().filter(|it| it.problem.is_none()) {
         let place = file::resolve(&output.join(result(&source.name, settings)))?;
-        let is_scanned = |root: &PathBuf| {
-            place.starts_with(root) && !(output.starts_with(root) && place.starts_with(output))
+        let is_scanned = |dir: &Path| {
+            found.roots.contains(dir) && !(output.starts_with(dir) && place.starts_with(output))
         };
-        if taken.contains(&place) || found.roots.iter().any(is_scanned) {
+        let places = [failure_path(&place, settings), place.clone()];
+        let is_among = |it: &PathBuf| taken.contains(it) || it.ancestors().any(is_scanned);
+        if let Some(place) = places.into_iter().rfind(is_among) {
             return Err(refusal(format!(
                 "the result of {} would be {}, which is among the sources; name another directory with --output",
                 shown(&source.file.location()),
@@ -107,6 +110,7 @@ mod tests {
             ("a/b.MOV", "a/b.mp4", "a/b"),
             ("v1.2.final.mkv", "v1.2.final.mp4", "v1.2.final"),
             ("Mr. Smith", "Mr. Smith.mp4", "Mr. Smith"),
+            ("Holiday.2019", "Holiday.2019.mp4", "Holiday.2019"),
             ("...mov", "...mov.mp4", "...mov"),
         ] {
             let names =

@@ -16,6 +16,8 @@ const LOCAL_MAX: usize = 8;
 /// The options of `transcode run`.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
+#[command(after_help = "Example:\n  transcode run films/ --output out/ --local")]
+#[command(mut_arg("output", |it| it.display_order(0)))]
 #[command(mut_arg("film", |it| it.index(1).help("A film, a directory, or s3://, gs:// or az://BUCKET/PREFIX; a test film if absent")))]
 pub struct Options {
     /// Further films, directories or prefixes

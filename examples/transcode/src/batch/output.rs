@@ -110,6 +110,12 @@ impl Output {
         })
     }
 
+    /// Returns the existing directory in which the delivery of a result will create something.
+    pub(super) fn nearest_directory(&self, slot: &Slot) -> Option<PathBuf> {
+        let path = self.bucket.is_none().then(|| self.root.join(&slot.name))?;
+        path.ancestors().find(|it| it.is_dir()).map(Into::into)
+    }
+
     /// Returns the files at the place of a result.
     pub(super) async fn existing(&self, name: &Path) -> anyhow::Result<Files<File>> {
         let Some(bucket) = self

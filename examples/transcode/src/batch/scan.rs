@@ -4,7 +4,7 @@ use super::file::{self, File, shown};
 use super::output::RECORDS;
 use super::refusal;
 use futures::TryStreamExt as _;
-use quorate_work_queue::{BlobEntry, Blobs, local};
+use quorate_work_queue::{BlobEntry, BlobError, Blobs, local};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::Read as _;
@@ -45,7 +45,7 @@ pub(crate) struct Found {
     /// In the order of their names.
     pub(super) sources: Vec<Source>,
     /// The directories and prefixes among the arguments.
-    pub(super) roots: Vec<PathBuf>,
+    pub(super) roots: BTreeSet<PathBuf>,
     /// The number of files that are no films, by their kind.
     pub(super) others: BTreeMap<String, u64>,
     /// The directories that were not entered.
@@ -104,7 +104,7 @@ impl Found {
         let skipped = Vec::from_iter(self.skipped.iter().map(|it| shown(it)));
         let lists = [
             ("files that are no films", others),
-            ("outputs and hidden directories", skipped),
+            ("outputs, and hidden or system directories", skipped),
         ];
         (lists.into_iter().filter(|(_, list)| !list.is_empty())).map(|(what, mut list)| {
             if list.len() > NAMED_MAX {
@@ -138,26 +138,34 @@ impl Found {
                         continue;
                     };
                     let path = error.path().unwrap_or(&root);
+                    let what = error.path().map_or("a linked directory in it", |_| "it");
                     let (file, name) = (File::Local(path.into()), name(path));
                     match path.is_symlink() && extension(path).is_some() {
                         true => self.add(file, &name),
+                        false if path != root && self.skips(path, false) => {}
                         false => self.sources.push(Source {
                             file,
                             name,
                             problem: Some(format!(
-                                "it may contain films, but cannot be read: {cause}"
+                                "{what} may contain films, but cannot be read: {cause}"
                             )),
                         }),
                     }
                 }
             }
         }
-        self.roots.push(root);
+        self.roots.insert(root);
     }
 
     async fn add_bucket(&mut self, url: &str, output: &Path) -> anyhow::Result<()> {
         let (root, bucket) = (Path::new(url), Blobs::open_existing(url)?);
-        let entries: Vec<BlobEntry> = bucket.list("").try_collect().await?;
+        let entries: Vec<BlobEntry> = match bucket.list("").try_collect().await {
+            // One object needs no permission to list.
+            Err(error @ BlobError::Rejected { .. }) => {
+                return self.add_object(url).await.or(Err(error.into()));
+            }
+            entries => entries?,
+        };
         if entries.is_empty() {
             return self.add_object(url).await;
         }
@@ -183,7 +191,7 @@ impl Found {
                 self.add(File::Object(bucket.clone(), entry), &name);
             }
         }
-        self.roots.push(root.into());
+        self.roots.insert(root.into());
         Ok(())
     }
 
@@ -236,12 +244,13 @@ impl Found {
     }
 }
 
-/// Returns the extension in lower case. `Mr. Smith` has none.
+/// Returns the extension in lower case. `Mr. Smith` and `Holiday.2019` have none.
 pub(super) fn extension(name: &Path) -> Option<String> {
     let text = name.extension().and_then(OsStr::to_str)?.trim_end();
     let is_word =
         (1..=EXTENSION_MAX).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic());
-    is_word.then(|| text.to_ascii_lowercase())
+    let is_number = text.len() > 3 && text.bytes().take(2).all(|it| it.is_ascii_digit());
+    (is_word && !is_number).then(|| text.to_ascii_lowercase())
 }
 
 /// Whether a file on a disk begins like MP4, Matroska or AVI.

@@ -15,6 +15,10 @@ use std::time::{Duration, Instant};
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The share of the encoding in the work for a film. Most of the rest are the checks.
 const ENCODING: f64 = 0.8;
+/// The first chunks wait for copies and splits, so they would give too long an estimate.
+const ESTIMATE_DELAY: Duration = Duration::from_secs(15);
+/// The columns before the name of a running film, with that of an ellipsis.
+const INDENT: usize = 15;
 /// The number of running films that have a line.
 const LINES_MAX: usize = 12;
 
@@ -44,6 +48,16 @@ struct Running {
 
 fn styled(line: ProgressBar, template: &str) -> ProgressBar {
     line.with_style(ProgressStyle::with_template(template).expect("the templates are constants"))
+}
+
+/// Shortens a path to the width of the terminal. Its end tells episodes apart.
+fn tail(path: &str) -> String {
+    let width = usize::from(console::Term::stderr().size().1).saturating_sub(INDENT);
+    let mut ends = path.char_indices().map(|(at, _)| &path[at..]);
+    match ends.find(|it| console::measure_text_width(it) <= width) {
+        Some(end) if end != path => format!("…{end}"),
+        _ => path.to_owned(),
+    }
 }
 
 impl Screen {
@@ -79,13 +93,17 @@ impl Screen {
         self.totals.inc(1);
     }
 
+    pub(super) fn has_failed(&self, at: usize) -> bool {
+        self.films.borrow().rows[at].has_failed()
+    }
+
     /// Shows what a film does outside the queue.
     pub(super) fn step(&self, at: usize, step: &'static str) {
         let Films { rows, running, .. } = &mut *self.films.borrow_mut();
         let shown = running.values().filter(|it| !it.line.is_hidden()).count();
         let film = running.entry(at).or_insert_with(|| {
-            let mut line = styled(ProgressBar::hidden(), "running {prefix:14} {wide_msg}")
-                .with_message(rows[at].source.clone());
+            let mut line = styled(ProgressBar::hidden(), "{prefix:13} {wide_msg}")
+                .with_message(tail(&rows[at].source));
             if shown < LINES_MAX {
                 line = self.lines.insert_before(&self.totals, line);
             }
@@ -111,7 +129,7 @@ impl Screen {
                 running: 0,
                 done: 0,
                 ..
-            } => "waiting".to_owned(),
+            } => "queued".to_owned(),
             FilmProgress { jobs: 0, .. } => "splitting".to_owned(),
             FilmProgress { done, jobs, .. } if done == jobs => "joining".to_owned(),
             _ => format!("encoding {:3.0}%", share * 100.0),
@@ -162,16 +180,15 @@ impl Screen {
         let (all, running, (done, left)) =
             (Totals::of(&films.rows), films.running.len(), films.work());
         self.totals.set_prefix(format!(
-            "{} done, {} unchanged, {running} running, {} waiting, {} failed",
-            all.done,
-            all.unchanged,
+            "{} done, {running} running, {} waiting, {} failed",
+            all.done + all.unchanged,
             all.waiting - running,
             all.failed
         ));
-        let time = match done > 0.0 {
+        let time = match done > 0.0 && (all.done > 0 || elapsed > ESTIMATE_DELAY) {
             true => format!(
                 "{} left",
-                say::clock((elapsed.as_secs_f64() * left / done).ceil())
+                say::duration((elapsed.as_secs_f64() * left / done).ceil())
             ),
             false => "estimating the time left".to_owned(),
         };

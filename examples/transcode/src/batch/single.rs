@@ -46,7 +46,10 @@ pub(super) async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verd
             ));
             return Ok(Verdict::Passed);
         }
-        Order::new(tools, &one.task, film, &one.result()).await?;
+        // The check of a bucket writes to it.
+        if file::bucket_url(&result).is_none() {
+            Order::new(tools, &one.task, film, &one.result()).await?;
+        }
     }
     if options.dry_run {
         say::line(format_args!(
@@ -107,9 +110,10 @@ async fn locally(
     bytes: u64,
 ) -> anyhow::Result<Account> {
     let key = options.queue.as_str();
-    let local = Local::open(local::directory(result)?, &[key].into(), say::line).await?;
+    let local = Local::open(local::directory(result)?, |it| it == key, say::line).await?;
     let work = async {
         let _room = local.reserve(key, bytes).await?;
+        local.define(key, key).await?;
         let outcome = run::transcode(tools, options, &local.queue, &local.blobs).await;
         if outcome.as_ref().err().is_none_or(is_refusal) {
             local.free(key).await?;

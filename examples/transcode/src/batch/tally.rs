@@ -2,7 +2,7 @@
 
 use crate::film::summary::Summary;
 use crate::film::verify::{self, Check};
-use crate::say::{clock, size};
+use crate::say::{duration, size};
 use quorate_core::text::{count, on_one_line, printable};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -144,7 +144,7 @@ impl Totals {
         all
     }
 
-    pub(crate) fn saved(&self) -> String {
+    pub(super) fn saved(&self) -> String {
         let difference = size(self.source_bytes.abs_diff(self.result_bytes));
         match self.result_bytes <= self.source_bytes {
             true => format!("{difference} saved"),
@@ -173,7 +173,7 @@ impl Tally {
         let heading = if text.is_empty() { "" } else { "\nFailed:\n" };
         let (saved, took) = (
             Totals::of(&self.rows).saved(),
-            clock(self.took.as_secs_f64()),
+            duration(self.took.as_secs_f64()),
         );
         format!(
             "{heading}{text}\n{}; {saved} in all; took {took}",

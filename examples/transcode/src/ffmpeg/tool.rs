@@ -51,6 +51,7 @@ pub struct Tools {
     ffprobe: PathBuf,
     tether: Option<PathBuf>,
     progress: Option<PathBuf>,
+    scratch: Option<PathBuf>,
 }
 
 impl Tools {
@@ -73,6 +74,7 @@ impl Tools {
             ffprobe,
             tether: None,
             progress: None,
+            scratch: None,
         }
     }
 
@@ -88,6 +90,20 @@ impl Tools {
     pub fn reporting_to(mut self, file: Option<PathBuf>) -> Self {
         self.progress = file;
         self
+    }
+
+    /// The same tools, whose checks keep their temporary files in this directory.
+    pub(crate) fn with_scratch(mut self, dir: &Path) -> Self {
+        self.scratch = Some(dir.to_owned());
+        self
+    }
+
+    /// Creates a temporary directory for a check.
+    pub(crate) fn scratch(&self) -> Result<tempfile::TempDir, Failure> {
+        match &self.scratch {
+            Some(dir) => tempfile::tempdir_in(dir).map_err(cannot("create a directory in", dir)),
+            None => scratch(),
+        }
     }
 
     /// Reports progress that ffmpeg does not report itself.
@@ -353,6 +369,11 @@ fn blames_machine(said: &str) -> bool {
         "Too many open files",
         "Disk quota exceeded",
         "Resource temporarily unavailable",
+        "Stale file handle",
+        "Stale NFS file handle",
+        "Host is down",
+        "is not connected",
+        "timed out",
         "Unknown encoder",
         "Unrecognized option",
         // A signal arrived while ffmpeg opened its files, or several signals arrived.

@@ -65,6 +65,16 @@ impl Codec {
         }
     }
 
+    /// Returns the name of its encoder in ffmpeg.
+    pub(crate) fn encoder(self) -> &'static str {
+        match self {
+            Self::H264 => "libx264",
+            Self::Hevc => "libx265",
+            Self::Av1 => "libsvtav1",
+            Self::Vp9 => "libvpx-vp9",
+        }
+    }
+
     /// Returns the default CRF, and the highest one.
     pub fn crf(self) -> (u32, u32) {
         match self {
@@ -152,12 +162,12 @@ pub fn configure(
         own.extend(is_stream.then(|| "scenecut=0".to_owned()));
         own.extend(limit.map(|kbps| format!("vbv-maxrate={kbps}:vbv-bufsize={}", 2 * kbps)));
     }
+    option("-c:v", &codec.encoder());
     match codec {
         Codec::H264 => {
             own.push("stitchable=1".to_owned());
             own.extend(rendition.fields.map(|order| format!("{}=1", order.name())));
             own.extend(hdr_parameters(hdr, ["mastering-display", "cll"], true));
-            option("-c:v", &"libx264");
             option("-x264-params", &own.join(":"));
         }
         Codec::Hevc => {
@@ -165,7 +175,6 @@ pub fn configure(
             own.push("info=0:open-gop=0:log-level=error".to_owned());
             own.extend((threads > 0).then(|| format!("pools={threads}")));
             own.extend(hdr_parameters(hdr, ["master-display", "max-cll"], true));
-            option("-c:v", &"libx265");
             option("-x265-params", &own.join(":"));
         }
         Codec::Av1 => {
@@ -174,7 +183,6 @@ pub fn configure(
             own.extend(limit.map(|kbps| format!("mbr={kbps}")));
             let names = ["mastering-display", "content-light"];
             own.extend(hdr_parameters(hdr, names, false));
-            option("-c:v", &"libsvtav1");
             option("-preset", &AV1_SPEEDS[speed]);
             option("-svtav1-params", &own.join(":"));
             // Only errors.
@@ -185,7 +193,6 @@ pub fn configure(
                 (Rate::Average(_), Some(kbps)) => option("-maxrate", &format!("{kbps}k")),
                 _ => option("-b:v", &format!("{}k", limit.unwrap_or(0))),
             }
-            option("-c:v", &"libvpx-vp9");
             option("-cpu-used", &VP9_SPEEDS[speed]);
             option("-row-mt", &1);
         }

@@ -76,7 +76,7 @@ pub fn decode(
     let mut made = None;
     let (contents, is_decoded_once) = probe::read_with_decoder(tools, file, tracks, |video| {
         let appearance = appearance.unwrap_or(&video.appearance);
-        let (mut command, scratch) = (tools.ffmpeg(), tool::scratch()?);
+        let (mut command, scratch) = (tools.ffmpeg(), tools.scratch()?);
         let log = scratch.path().join("frames.log");
         frame_log::request(&mut command, &log);
         let filters = add_input(&mut command, file, appearance);

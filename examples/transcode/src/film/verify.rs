@@ -149,7 +149,7 @@ fn compare_all(
     film: &Path,
     checks: &mut Vec<Check>,
 ) -> Result<(), Failure> {
-    let scratch = tool::scratch()?;
+    let scratch = tools.scratch()?;
     let is_stream = film.join(MASTER).exists();
     let stream = is_stream.then(|| Stream::read(film, scratch.path()));
     let stream = stream.transpose()?;

@@ -97,14 +97,19 @@ async fn define(queue: &Queue, name: &str, queue_name: &str) -> anyhow::Result<(
         Err(error) if error.code == Code::NotFound => {}
         found => return Ok(found.map(drop)?),
     }
+    let stored = queue.put_pipeline(name, definition(queue_name)?).await;
+    stored.with_context(|| format!("cannot create the pipeline {name}"))
+}
+
+/// Returns the pipeline for runs of one film in this queue.
+pub(crate) fn definition(queue: &str) -> anyhow::Result<PipelineSpec> {
     let mut spec = PipelineSpec::from_toml(include_str!("../../pipeline.toml"))?;
     for stage in &mut spec.stages {
-        stage.queue = Some(queue_name.parse()?);
-        // Each run has one film, and a cluster below machine level 3 would reject this.
+        stage.queue = Some(queue.parse()?);
+        // A cluster below machine level 3 would reject this.
         stage.by = None;
     }
-    let stored = queue.put_pipeline(name, spec).await;
-    stored.with_context(|| format!("cannot create the pipeline {name}"))
+    Ok(spec)
 }
 
 fn key(content: &str, place: &[u8], settings: &Settings) -> anyhow::Result<String> {

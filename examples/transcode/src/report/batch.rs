@@ -4,7 +4,7 @@ use super::html::{SIGNATURE, cards, page, section, table};
 use crate::batch::tally::{Row, State, Tally, Totals};
 use crate::destination::check_report;
 use crate::film::settings::Settings;
-use crate::say::{clock, escape, size};
+use crate::say::{clock, duration, escape, size};
 use anyhow::{Context as _, ensure};
 use quorate_core::text::count;
 use std::path::Path;
@@ -33,6 +33,10 @@ pub(crate) fn write(tally: &Tally, settings: &Settings, file: &Path) -> anyhow::
         .iter()
         .filter_map(Row::facts)
         .fold(0.0, |sum, it| sum + it.length_s);
+    let change = match all.result_bytes <= all.source_bytes {
+        true => "Saved",
+        false => "Larger than the sources by",
+    };
     let body = [
         format!("<header><h1>{title}</h1>{verdict}</header>"),
         format!(
@@ -42,15 +46,15 @@ pub(crate) fn write(tally: &Tally, settings: &Settings, file: &Path) -> anyhow::
             settings.preset
         ),
         cards(&[
-            ("Length".to_owned(), clock(length_s)),
+            ("Length".to_owned(), duration(length_s)),
+            ("Size of the results".to_owned(), size(all.result_bytes)),
             (
-                format!("Results, from {}", size(all.source_bytes)),
-                size(all.result_bytes),
+                change.to_owned(),
+                size(all.source_bytes.abs_diff(all.result_bytes)),
             ),
-            ("Space".to_owned(), all.saved()),
             (
                 "Time of this run".to_owned(),
-                clock(tally.took.as_secs_f64()),
+                duration(tally.took.as_secs_f64()),
             ),
         ]),
         failures(rows),
@@ -90,9 +94,9 @@ fn results(rows: &[Row]) -> String {
                 .map(|it| format!("<br><b>{}</b>", escape(it))),
         );
         let when = if matches!(row.state, State::Done(_)) {
-            "now"
+            ""
         } else {
-            "earlier"
+            " earlier"
         };
         let figures = [
             clock(facts.length_s),
@@ -105,7 +109,7 @@ fn results(rows: &[Row]) -> String {
             facts
                 .ssim
                 .map_or("not measured".to_owned(), |it| format!("{it:.4}")),
-            format!("{} passed {when}", facts.checks),
+            format!("{} passed{when}", facts.checks),
         ];
         let name = format!(
             r#"<span class="long">{}<br><small>→ {}{notes}</small></span>"#,
