@@ -33,7 +33,7 @@ const AIMS: [(usize, f64); 2] = [(UNCHECKED, 1.1), (CHECKED, 1.3)];
 /// The options of `transcode bench`.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
-#[command(mut_arg("film", |it| it.help("A film, or a directory for a batch; by default a test film of two minutes, and then a batch of 20")))]
+#[command(mut_arg("film", |it| it.help("A film, or a directory for a batch; by default a test film of two minutes, and then one round with 20 films")))]
 pub struct Options {
     #[command(flatten)]
     one: bench::Options,
@@ -49,6 +49,15 @@ pub async fn run(tools: &Tools, Options { one, batch }: &Options) -> anyhow::Res
         if one.film.is_some() || verdict == Verdict::Failed {
             return Ok(verdict);
         }
+        // One round of the batch takes longer than all those of the film.
+        return measure(
+            tools,
+            &bench::Options {
+                rounds: 1,
+                ..one.clone()
+            },
+        )
+        .await;
     }
     measure(tools, one).await
 }
