@@ -26,7 +26,7 @@ TEST := $(CARGO) test --locked --no-fail-fast --config 'target.$(HOST).runner="t
 TEST_ALL := $(TEST) --workspace --all-features
 # CI transcodes the first of these films, `make test-full` the others, and `make soak` all that exist.
 FILM := the_test_film_keeps
-MORE_FILMS := h264_with_b_frames_sound a_film_joined_wrongly
+MORE_FILMS := h264_with_b_frames_sound a_film_joined_wrongly one_decode
 CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }

@@ -209,7 +209,7 @@ def full_disk(case: Case) -> None:
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=50m", "tmpfs", state], check=False).returncode:
         print("full_disk: skipped, because it cannot mount a disk")
         return
-    case.stack.callback(subprocess.run, ["umount", "--lazy", state])
+    case.stack.callback(lambda: subprocess.run(["umount", "--lazy", state], check=True))
     film = case.film("in/a.mp4", seconds=4)
     hold, command = case.hold(film), case.start()
     command.until("only one chunk is left", lambda: case.is_held(film))
