@@ -24,7 +24,7 @@ pub(crate) fn check_encoder(tools: &Tools, name: &str) -> anyhow::Result<()> {
     let (mut command, mut is_listed) = (tools.ffmpeg(), false);
     command.arg("-encoders");
     tool::lines(command, |line| {
-        is_listed |= line.split_whitespace().nth(1) == Some(name)
+        is_listed |= line.split_whitespace().nth(1) == Some(name);
     })
     .map_err(Unavailable)?;
     let advice = format!(
