@@ -242,6 +242,10 @@ pub struct MergePiece {
     /// The response continues in the next message.
     #[prost(bool, tag = "6")]
     pub more: bool,
+    /// The message has the body of the client's request, and no response of a shard. Such messages come first, and only if the
+    /// definition asks for the body.
+    #[prost(bool, tag = "7")]
+    pub request: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MergedPart {

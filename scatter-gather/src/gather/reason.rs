@@ -42,6 +42,8 @@ pub enum Reason {
     PolicyMet,
     /// The policy could no longer be met.
     OutOfReach,
+    /// The elements of the answer are not in the order of the page, so the leaf may have omitted the wrong ones.
+    Unordered,
 }
 
 impl Reason {
@@ -67,6 +69,7 @@ impl Reason {
             Self::Deadline => "deadline",
             Self::PolicyMet => "policy_met",
             Self::OutOfReach => "out_of_reach",
+            Self::Unordered => "unordered",
         }
     }
 

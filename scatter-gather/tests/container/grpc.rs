@@ -474,6 +474,7 @@ async fn merge_containers() {
     let shown = root.get("/v1/fanouts/grpc").await.json();
     assert_eq!(shown["definition"]["merge"], value!({"grpc": merge}));
     let piece = |index, more| pb::MergePiece {
+        request: false,
         shard: "0".to_owned(),
         index,
         status: 200,

@@ -224,7 +224,7 @@ areas! {
         Gauge, "quorate_backup_last_timestamp_seconds" [] "Unix time of the newest scheduled backup that this node has seen as the leader, or 0." "If the highest value of all nodes is old, look at the failures.";
     }
     "Scatter/gather" ["scatter-gather serve"] {
-        Counter, "quorate_scatter_requests_total" [FANOUT, listed("verdict", &["complete", "partial", "failed"])] "Finished requests." "Partial or failed: look at the latency and the health of the replicas.";
+        Counter, "quorate_scatter_requests_total" [FANOUT, listed("verdict", &["complete", "partial", "failed", "rejected"])] "Finished requests. All shards have responded to a `rejected` one with the same 4xx status, which its client has received." "Partial or failed: look at the latency and the health of the replicas.";
         Histogram(REQUEST_SECONDS), "quorate_scatter_request_seconds" [FANOUT] "Duration of requests." "Find the slowest shard with `quorate_scatter_replica_latency_seconds`.";
         Counter, "quorate_scatter_calls_total" [FANOUT, listed("kind", &["primary", "hedge", "retry", "twin", "hedge_won", "denied"])] "Calls to leaves. A `twin` is tied to a call that waits at a gate. `hedge_won` is a part of `hedge`, and a budget has prevented those that are `denied`." "Denied: too many calls are slow or fail. Repair or add leaves.";
         Counter, "quorate_scatter_shards_total" [FANOUT, listed("outcome", &["merged", "failed", "timed_out", "skipped", "unneeded"])] "Outcomes of the shards of finished requests." "Failed or timed out: look at the health of the replicas.";

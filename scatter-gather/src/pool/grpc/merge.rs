@@ -24,6 +24,7 @@ pub(in crate::pool) fn encode(answer: &ShardAnswer) -> Bytes {
                 .to_owned(),
             body,
             more: parts.peek().is_some(),
+            request: false,
         };
         append_frame(&message, &mut framed);
     }
