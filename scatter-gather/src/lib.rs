@@ -66,7 +66,7 @@ pub use {async_trait::async_trait, bytes::Bytes, http};
 #[cfg(feature = "client")]
 #[doc(inline)]
 pub use {
-    definition::{HedgeSpec, PolicySpec},
+    definition::{HedgeSpec, PageSpec, PolicySpec},
     leaf::{Leaf, LeafAnswer, LeafError, LeafRequest, blocking_leaf_fn, leaf_fn},
     merge::MergeSpec,
     root::{Answer, ScatterRequest},

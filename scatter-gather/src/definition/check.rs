@@ -3,7 +3,7 @@
 use super::{FanoutSpec, LeafKind, PolicySpec, ReplicaSource, RetrySpec, ShardSpec, Template};
 use crate::forward;
 use crate::gather::{HedgePolicy, Plan, ReplicaSet, Share};
-use crate::merge::MergeSpec;
+use crate::merge::{MergeContainer, MergeSpec, Page};
 use crate::pool::{LeafUrl, Protocol};
 use http::Uri;
 use http::header::{HeaderName, HeaderValue};
@@ -37,12 +37,12 @@ fn invalid(field: &str, problem: impl Display) -> Error {
     Error::invalid(format!("{field}: {problem}"))
 }
 
-fn reject<T>(field: &str, problem: impl Display) -> Result<T, Error> {
+pub(super) fn reject<T>(field: &str, problem: impl Display) -> Result<T, Error> {
     Err(invalid(field, problem))
 }
 
 /// Rejects a value outside of `range`.
-fn within<N: Copy + PartialOrd + Display>(
+pub(super) fn within<N: Copy + PartialOrd + Display>(
     field: &str,
     value: N,
     range: RangeInclusive<N>,
@@ -60,6 +60,11 @@ fn within<N: Copy + PartialOrd + Display>(
 impl FanoutSpec {
     /// Rejects a definition that cannot work or would lead to wrong results. The message names the field and the remedy.
     pub fn check(&self) -> Result<(), Error> {
+        self.check_with(false)
+    }
+
+    /// Checks like [`Self::check`]. With `has_own_merger`, a merger in Rust replaces that of the definition.
+    pub(crate) fn check_with(&self, has_own_merger: bool) -> Result<(), Error> {
         if self.version == Some(0) {
             return reject("version", "versions start at 1: use 1, or leave it out");
         }
@@ -73,6 +78,11 @@ impl FanoutSpec {
         self.check_merge()?;
         self.check_request()?;
         self.check_routes()?;
+        if let Some(page) = &self.page {
+            page.check(self)?;
+            let is_builtin = !has_own_merger && self.merge.merger().is_some();
+            page.check_merger(is_builtin.then_some(&self.merge))?;
+        }
         let limits = &self.limits;
         for (field, bytes) in [
             ("limits.body_bytes", limits.body_bytes),
@@ -175,7 +185,8 @@ impl FanoutSpec {
     }
 
     fn check_merge(&self) -> Result<(), Error> {
-        self.merge.check()?;
+        let any_page = self.page.as_ref().map(|_| Page::new(0, 1));
+        self.merge.check_for(any_page.as_ref())?;
         let (field, container) = match &self.merge {
             MergeSpec::Http(container) => ("merge.http", container),
             MergeSpec::Grpc(container) => ("merge.grpc", container),
@@ -185,7 +196,14 @@ impl FanoutSpec {
         if field == "merge.grpc" && !url.base().is_empty() {
             return reject(field, NO_GRPC_PATH);
         }
-        Ok(())
+        let MergeContainer::Options(options) = container else {
+            return Ok(());
+        };
+        let field = format!("{field}.headers");
+        if options.headers.len() > HEADERS_MAX {
+            return reject(&field, format!("name at most {HEADERS_MAX}"));
+        }
+        check_header_names(&field, &options.headers)
     }
 
     /// Whether the fan-out calls anything over TLS.
@@ -253,13 +271,7 @@ impl FanoutSpec {
                 return reject(&field, "a header cannot contain the body");
             }
         }
-        for name in &request.forward_headers {
-            if HeaderName::try_from(name.as_str()).is_err() {
-                let problem = format!("{:?} is not the name of a header", cut(name));
-                return reject("request.forward_headers", problem);
-            }
-        }
-        Ok(())
+        check_header_names("request.forward_headers", &request.forward_headers)
     }
 
     fn check_routes(&self) -> Result<(), Error> {
@@ -305,6 +317,19 @@ impl FanoutSpec {
             late_together_max: Share::of(hedge.late_together_max),
             ..policy
         })
+    }
+}
+
+fn check_header_names(field: &str, names: &[String]) -> Result<(), Error> {
+    match names
+        .iter()
+        .find(|name| HeaderName::try_from(*name).is_err())
+    {
+        Some(name) => reject(
+            field,
+            format!("{:?} is not the name of a header", cut(name)),
+        ),
+        None => Ok(()),
     }
 }
 

@@ -8,6 +8,7 @@
 mod check;
 mod keys;
 mod numbered;
+mod page;
 mod policy;
 mod replica_source;
 mod template;
@@ -21,6 +22,8 @@ pub(crate) use check::FANOUTS_MAX;
 pub use check::{ATTEMPTS_MAX, SHARDS_MAX, TIMEOUT_MS_MAX};
 pub use keys::rendezvous;
 pub(crate) use keys::{KeyError, Keys};
+pub(crate) use page::Paged;
+pub use page::{CountParameter, PageCount, PageSpec, RefusedParameter, SortParameter};
 pub use policy::{PolicyOptions, PolicySpec};
 #[cfg(feature = "kubernetes")]
 pub(crate) use replica_source::EndpointName;
@@ -78,6 +81,9 @@ pub struct FanoutSpec {
     /// The merger, which combines the answers of the shards into one result.
     #[cfg_attr(feature = "server", schema(value_type = crate::api::schema::Merge))]
     pub merge: MergeSpec,
+    /// Where a request has its page and its order. Absent: the leaves receive such parameters unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page: Option<PageSpec>,
     /// What the leaves receive, if it differs from the request.
     #[serde(default, skip_serializing_if = "is_default")]
     pub request: RequestSpec,
@@ -122,6 +128,7 @@ impl FanoutSpec {
             retry: RetrySpec::default(),
             idempotent: None,
             merge,
+            page: None,
             request: RequestSpec::default(),
             routes: Vec::new(),
             protocol: Protocol::default(),

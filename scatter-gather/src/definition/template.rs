@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The characters that are escaped in paths: all but the unreserved ones (RFC 3986, section 2.3).
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
@@ -93,6 +93,11 @@ impl Template {
     /// Whether it contains the body.
     pub(crate) fn has_body(&self) -> bool {
         self.parts.contains(&Part::Value(Placeholder::Body))
+    }
+
+    /// Whether it contains the query string.
+    pub(super) fn has_query(&self) -> bool {
+        self.parts.contains(&Part::Value(Placeholder::Query))
     }
 
     /// Returns a path. The values are escaped as `%XX`, except the query string, which is escaped already.

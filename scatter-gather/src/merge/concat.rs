@@ -28,6 +28,9 @@ pub struct ConcatOptions {
     /// The text between two bodies.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub separator: String,
+    /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// The state of `concat`.
@@ -76,6 +79,11 @@ impl Fold for Concat {
         if self.options.pointer.is_some() && !self.options.separator.is_empty() {
             return Err(Error::invalid(
                 "merge.concat.separator: arrays are separated by commas: leave it out",
+            ));
+        }
+        if self.options.pointer.is_none() && self.options.optional {
+            return Err(Error::invalid(
+                "merge.concat.optional: each answer has a body: name a pointer, or leave it out",
             ));
         }
         Ok(())

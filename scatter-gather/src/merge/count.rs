@@ -1,6 +1,7 @@
 //! `count`: counts answers, or the elements of an array in each answer.
 
 use super::fold::{Fold, Staged};
+use super::optional::Presence;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,9 @@ pub struct CountOptions {
     /// The JSON pointer to the array whose elements are counted. If absent, answers are counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<Pointer>,
+    /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// The state of `count`.
@@ -39,6 +43,7 @@ impl Fold for Count {
         let more = match &self.options.of {
             _ if answer.nested => json::read(json::require(answer, pointer)?, "a count", pointer)?,
             None => 1,
+            Some(of) if self.options.optional && Presence::of(answer, of)? != Presence::Value => 0,
             Some(of) => json::elements(answer, of)?.len() as u64,
         };
         let count = self.count.saturating_add(more);

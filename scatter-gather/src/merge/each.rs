@@ -6,9 +6,9 @@ use super::{JsonOptions, MergeFailure, Merged, Pointer, RejectedAnswer, ShardAns
 use quorate_core::error::Error;
 
 /// The maximum number of mergers.
-const PARTS_MAX: usize = 16;
+pub(super) const PARTS_MAX: usize = 64;
 
-/// The mergers of `each`.
+/// The mergers of `each`, except `first`, for which `Document` keeps the other members.
 pub(super) struct Each {
     pub(super) parts: Vec<Box<dyn Fold>>,
 }
@@ -18,6 +18,9 @@ impl Each {
         &self,
         result: impl Fn(&dyn Fold) -> Result<Merged, MergeFailure>,
     ) -> Result<Merged, MergeFailure> {
+        if self.parts.is_empty() {
+            return Ok(Merged::json("{}"));
+        }
         let parts = self.parts.iter().map(|part| Ok(result(&**part)?.body));
         let parts: Vec<_> = parts.collect::<Result<_, _>>()?;
         json_merge::merge_documents(&parts, JsonOptions::default())
@@ -27,15 +30,12 @@ impl Each {
 impl Fold for Each {
     fn check(&self) -> Result<(), Error> {
         let refuse = |problem: String| Err(Error::invalid(format!("merge.each: {problem}")));
-        if self.parts.is_empty() || self.parts.len() > PARTS_MAX {
-            return refuse(format!("name 1 to {PARTS_MAX} mergers"));
-        }
         let mut pointers: Vec<&Pointer> = Vec::new();
         for part in &self.parts {
             part.check()?;
             if part.result_pointers().is_empty() {
                 return refuse(
-                    "the result of one merger is a whole body: use that merger alone".to_owned(),
+                    "the result of one merger is a whole body: use that merger alone. In each, \"first\" keeps the members on which all shards agree".to_owned(),
                 );
             }
             for pointer in part.result_pointers() {

@@ -1,5 +1,5 @@
 //! `group_by`: adds up the members with the same name in the JSON objects of all answers, for example facet counts. Each name
-//! is a *group*.
+//! is a *group*. In a list of groups, the key of an element is its name.
 //!
 //! At most `groups_max` groups are kept. The choice must not depend on the order of arrival, so the groups whose names sort
 //! first are kept. The sum of the rest is written at the pointer in the option `other`. Without `other`, an answer that exceeds
@@ -7,6 +7,7 @@
 //! sums of the kept groups are exact.
 
 use super::fold::{Fold, Staged};
+use super::groups::{self, Group, Groups, Name};
 use super::number::Sum;
 use super::sum;
 use super::{
@@ -15,13 +16,22 @@ use super::{
 use crate::gather::Reason;
 use quorate_core::error::Error;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The upper limit of `groups_max`.
 const GROUPS_MAX: usize = 100_000;
-/// The size of a group without its name, in bytes.
-const GROUP_BYTES: usize = 128;
+
+/// The order of a list of groups.
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum GroupOrder {
+    /// The largest sum first, and equal sums by key.
+    Sum,
+    /// By key: `null`, then numbers, then texts.
+    Key,
+}
 
 /// The options of `group_by`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
@@ -29,7 +39,7 @@ const GROUP_BYTES: usize = 128;
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct GroupByOptions {
-    /// The JSON pointer to the object of numbers.
+    /// The JSON pointer to the groups: an object of numbers or of such objects, or a list. A number can be in a string.
     pub pointer: Pointer,
     /// The maximum number of groups. The first ones by name are kept.
     #[serde(default = "GroupByOptions::groups_max")]
@@ -37,9 +47,21 @@ pub struct GroupByOptions {
     /// The JSON pointer to the sum of all other groups. If absent, an answer that exceeds the limit is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<Pointer>,
-    /// The number of groups in the result, the largest first. If absent, all are returned.
+    /// The number of groups in the result, or in each of its nested objects. The largest are kept. If absent, all are returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top: Option<usize>,
+    /// For a list: the JSON pointer to the key within a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Pointer>,
+    /// For a list: the JSON pointer to the number within a group. Its other members stay if the shards agree on them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<Pointer>,
+    /// For a list: the order of the result. Absent: `sum`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order_by: Option<GroupOrder>,
+    /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 impl GroupByOptions {
@@ -51,7 +73,7 @@ impl GroupByOptions {
 /// The state of `group_by`.
 pub(super) struct GroupBy {
     options: GroupByOptions,
-    groups: BTreeMap<Box<str>, Sum>,
+    groups: Groups,
     other: Sum,
     bytes: usize,
 }
@@ -59,7 +81,7 @@ pub(super) struct GroupBy {
 /// The changes that an answer causes.
 struct Change {
     /// The new sums of the groups of the answer.
-    groups: BTreeMap<Box<str>, Sum>,
+    groups: Groups,
     /// The number of stored groups to drop. They are those whose names sort last.
     dropped: usize,
     other: Sum,
@@ -70,32 +92,68 @@ impl GroupBy {
     pub(super) fn new(options: GroupByOptions) -> Self {
         Self {
             options,
-            groups: BTreeMap::new(),
+            groups: Groups::new(),
             other: Sum::default(),
             bytes: 0,
         }
     }
 
+    /// Returns the groups of an answer.
+    fn read(&self, answer: &ShardAnswer) -> Result<Groups, RejectedAnswer> {
+        let GroupByOptions {
+            pointer,
+            key,
+            value,
+            other,
+            groups_max,
+            ..
+        } = &self.options;
+        let mut given = Groups::new();
+        if let (Some(key), Some(value)) = (key, value) {
+            for element in json::elements(answer, pointer)? {
+                let (name, mut group) = groups::read_element(element, key, value)?;
+                if let Some(earlier) = given.get(&name) {
+                    group.add(earlier)?;
+                }
+                given.insert(name, group);
+                // `limit` rejects this answer, so the other groups need no memory.
+                if given.len() > *groups_max && other.is_none() {
+                    break;
+                }
+            }
+            return Ok(given);
+        }
+        groups::read_object(
+            json::require(answer, pointer)?,
+            pointer,
+            &Arc::default(),
+            &mut given,
+        )?;
+        if other.is_some() && given.keys().any(|name| !name.parents.is_empty()) {
+            return Err(RejectedAnswer::malformed(format!(
+                "the answer's {pointer} has nested objects, which cannot share the option other: use one group_by for each"
+            )));
+        }
+        Ok(given)
+    }
+
     /// Returns the changes that an answer causes.
     fn change(&self, answer: &ShardAnswer) -> Result<Change, RejectedAnswer> {
-        let pointer = &self.options.pointer;
-        let raw = json::require(answer, pointer)?;
-        let given: BTreeMap<Box<str>, &RawValue> =
-            json::read(raw, "an object of numbers", pointer)?;
         let mut change = Change {
-            groups: BTreeMap::new(),
+            groups: self.read(answer)?,
             dropped: 0,
             other: self.other.clone(),
             bytes: self.bytes,
         };
         let mut new = 0;
-        for (name, value) in given {
-            let mut sum = sum::number(value, pointer)?;
-            match self.groups.get(&name) {
-                Some(stored) => sum.add(stored)?,
-                None => new += 1,
+        for (name, group) in &mut change.groups {
+            if let Some(stored) = self.groups.get(name) {
+                group.add(stored)?;
+                change.bytes -= stored.bytes(name);
+            } else {
+                new += 1;
             }
-            change.groups.insert(name, sum);
+            change.bytes += group.bytes(name);
         }
         if let Some(other) = &self.options.other
             && let Some(raw) = json::at(json::text(&answer.body)?, other)?
@@ -103,9 +161,6 @@ impl GroupBy {
             change.other.add(&sum::number(raw, other)?)?;
         }
         self.limit(&mut change, new)?;
-        let added = change.groups.keys();
-        let added = added.filter(|name| !self.groups.contains_key(*name));
-        change.bytes += added.map(|name| GROUP_BYTES + name.len()).sum::<usize>();
         Ok(change)
     }
 
@@ -134,25 +189,48 @@ impl GroupBy {
             };
             let stored = kept.next_if(|(stored, _)| **stored == name);
             let changed = change.groups.remove(&name);
-            if stored.is_some() {
-                change.dropped += 1;
-                change.bytes -= GROUP_BYTES + name.len();
-            }
-            if let Some(sum) = changed.as_ref().or(stored.map(|(_, sum)| sum)) {
-                change.other.add(sum)?;
+            change.dropped += usize::from(stored.is_some());
+            if let Some(group) = changed.as_ref().or(stored.map(|(_, group)| group)) {
+                change.bytes -= group.bytes(&name);
+                change.other.add(&group.sum)?;
             }
         }
         Ok(())
     }
 
-    fn write<'a>(
-        &self,
-        groups: impl Iterator<Item = (&'a Box<str>, &'a Sum)>,
-        other: &Sum,
-    ) -> Result<Merged, MergeFailure> {
-        let groups = groups.map(|(name, sum)| format!("{}:{sum}", json::quoted(name)));
-        let groups = groups.collect::<Vec<_>>().join(",");
-        let groups = self.options.pointer.wrap(&format!("{{{groups}}}"));
+    /// Returns the result with the `top` largest groups of each object or list.
+    fn write(&self, top: usize) -> Result<Merged, MergeFailure> {
+        let GroupByOptions {
+            pointer,
+            value,
+            order_by,
+            ..
+        } = &self.options;
+        let by_sum = value.is_some() && *order_by != Some(GroupOrder::Key);
+        let mut all: Vec<(&Name, &Group)> = self.groups.iter().collect();
+        let (mut kept, mut other) = (Vec::new(), self.other.clone());
+        for siblings in all.chunk_by_mut(|(a, _), (b, _)| a.parents == b.parents) {
+            if by_sum || siblings.len() > top {
+                // The sort is stable, so equal sums stay ordered by name.
+                siblings.sort_by(|(a_name, a), (b_name, b)| {
+                    let real_first = a_name.is_placeholder().cmp(&b_name.is_placeholder());
+                    real_first.then_with(|| b.sum.compare(&a.sum))
+                });
+            }
+            let (largest, rest) = siblings.split_at(top.min(siblings.len()));
+            kept.extend_from_slice(largest);
+            for (_, group) in rest {
+                let added = other.add(&group.sum);
+                added.map_err(|rejected| MergeFailure::NoResult(rejected.detail))?;
+            }
+        }
+        if !by_sum {
+            kept.sort_by_key(|(name, _)| *name);
+        }
+        let groups = pointer.wrap(&match value {
+            Some(value) => groups::write_list(&kept, value),
+            None => groups::write_object(&kept)?,
+        });
         let Some(pointer) = &self.options.other else {
             return Ok(Merged::json(groups));
         };
@@ -176,7 +254,17 @@ impl Fold for GroupBy {
         {
             return refuse("other: it must not be within pointer, nor pointer within it");
         }
-        Ok(())
+        match (&options.key, &options.value) {
+            (Some(key), Some(value)) if key.overlaps(value) => {
+                refuse("value: it must not be within key, nor key within it")
+            }
+            (Some(_), None) => refuse("value: a list of groups needs both key and value"),
+            (None, Some(_)) => refuse("key: a list of groups needs both key and value"),
+            (None, None) if options.order_by.is_some() => {
+                refuse("order_by: only a list has an order: name key and value, or leave it out")
+            }
+            _ => Ok(()),
+        }
     }
 
     fn result_pointers(&self) -> Vec<&Pointer> {
@@ -198,24 +286,11 @@ impl Fold for GroupBy {
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {
-        self.write(self.groups.iter(), &self.other)
+        self.write(usize::MAX)
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {
-        let top = self.options.top.unwrap_or(usize::MAX);
-        if top >= self.groups.len() {
-            return self.partial();
-        }
-        let mut groups: Vec<_> = self.groups.iter().collect();
-        groups.sort_by(|(a_name, a), (b_name, b)| b.compare(a).then(a_name.cmp(b_name)));
-        let mut other = self.other.clone();
-        for (_, sum) in groups.drain(top..) {
-            let added = other.add(sum);
-            added.map_err(|rejected| MergeFailure::NoResult(rejected.detail))?;
-        }
-        // The result lists the groups by name.
-        groups.sort_by_key(|(name, _)| *name);
-        self.write(groups.into_iter(), &other)
+        self.write(self.options.top.unwrap_or(usize::MAX))
     }
 }
 

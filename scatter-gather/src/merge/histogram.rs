@@ -27,6 +27,9 @@ pub struct HistogramOptions {
     /// The place of the numbers in the answer of a leaf. Absent: the leaf sends counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub values: Option<Pointer>,
+    /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// The state of `histogram`.

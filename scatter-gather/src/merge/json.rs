@@ -2,10 +2,11 @@
 //! keeps need to be copied.
 
 use super::number::Decimal;
+use super::pointer::{index, wrap};
 use super::{Pointer, RejectedAnswer, ShardAnswer};
 use crate::gather::Reason;
 use quorate_core::text::media_type;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +16,7 @@ use std::fmt;
 pub(super) const LEVELS_MAX: usize = 32;
 
 /// Returns the text of a JSON document without a byte order mark, which parsers may ignore (RFC 8259, section 8.1).
-pub(super) fn text(body: &[u8]) -> Result<&str, RejectedAnswer> {
+pub(crate) fn text(body: &[u8]) -> Result<&str, RejectedAnswer> {
     let text = std::str::from_utf8(body).map_err(|error| {
         RejectedAnswer::malformed(format!(
             "the answer is not UTF-8 at byte {}",
@@ -32,18 +33,50 @@ pub(super) fn document(answer: &ShardAnswer) -> Result<&RawValue, RejectedAnswer
 }
 
 /// Returns the text of the value at `pointer`, or `None`. Rejects a text that is not JSON.
-pub(super) fn at<'a>(
+pub(crate) fn at<'a>(
     text: &'a str,
     pointer: &Pointer,
 ) -> Result<Option<&'a RawValue>, RejectedAnswer> {
+    follow(text, pointer.tokens())
+}
+
+fn follow<'a>(text: &'a str, tokens: &[String]) -> Result<Option<&'a RawValue>, RejectedAnswer> {
     let mut reader = serde_json::Deserializer::from_str(text);
-    let found = Descend(pointer.tokens()).deserialize(&mut reader);
+    let found = Descend(tokens).deserialize(&mut reader);
     match found.and_then(|found| reader.end().map(|()| found)) {
-        // The pointer leads through a value that is not an object.
+        // The pointer leads through a value that cannot have the next token.
         Err(error) if error.is_data() => serde_json::from_str(text).map(|_: &RawValue| None),
         found => found,
     }
     .map_err(|error| not_json(&error))
+}
+
+/// Returns a document with the JSON text `value` at `pointer`, and all other bytes unchanged. Missing objects are created.
+/// Returns `None` if the text is not JSON, or has another value in the place of such an object.
+pub(crate) fn with(text: &str, pointer: &Pointer, value: &str) -> Option<String> {
+    let tokens = pointer.tokens();
+    let (old, missing) = (0..=tokens.len()).rev().find_map(|depth| {
+        let (present, missing) = tokens.split_at(depth);
+        Some((follow(text, present).ok()??.get(), missing))
+    })?;
+    let mut new = wrap(missing, value);
+    if !missing.is_empty() && old != "null" {
+        let members = old.strip_prefix('{')?.strip_suffix('}')?;
+        if !members.trim().is_empty() {
+            new = format!("{{{members},{}", &new[1..]);
+        }
+    }
+    let start = old.as_ptr().addr() - text.as_ptr().addr();
+    Some([&text[..start], &new, &text[start + old.len()..]].concat())
+}
+
+/// Returns the text of the value at `pointer`, or `None`. Rejects an answer that is not JSON.
+pub(super) fn find<'a>(
+    answer: &'a ShardAnswer,
+    pointer: &Pointer,
+) -> Result<Option<&'a RawValue>, RejectedAnswer> {
+    check_type(answer)?;
+    at(text(&answer.body)?, pointer)
 }
 
 /// Returns the text of the value at `pointer`. Rejects an answer that has none.
@@ -51,8 +84,7 @@ pub(super) fn require<'a>(
     answer: &'a ShardAnswer,
     pointer: &Pointer,
 ) -> Result<&'a RawValue, RejectedAnswer> {
-    check_type(answer)?;
-    at(text(&answer.body)?, pointer)?
+    find(answer, pointer)?
         .ok_or_else(|| RejectedAnswer::malformed(format!("the answer has nothing at {pointer}")))
 }
 
@@ -77,6 +109,13 @@ pub(super) fn elements<'a>(
 /// Reads a number for comparisons.
 pub(super) fn decimal(raw: &RawValue, pointer: &Pointer) -> Result<Decimal, RejectedAnswer> {
     Decimal::read(raw.get()).ok_or_else(|| no_number(pointer))
+}
+
+/// Returns the JSON text within a string such as `"12.5"`, in which some servers write numbers. Other values stay as they are.
+pub(super) fn unquoted(raw: &RawValue) -> &RawValue {
+    let inside = raw.get().strip_prefix('"');
+    let inside = inside.and_then(|rest| serde_json::from_str(rest.strip_suffix('"')?).ok());
+    inside.unwrap_or(raw)
 }
 
 /// Returns the rejection of a value that is not a number within the limits.
@@ -111,12 +150,12 @@ pub(crate) fn is_json(content_type: &str) -> bool {
 
 /// Returns a canonical text, which is the same for equal values. The order of members, white space, and the notation of numbers
 /// and strings do not matter, down to [`LEVELS_MAX`].
-pub(super) fn canonical(value: &RawValue) -> String {
+pub(crate) fn canonical(value: &RawValue) -> String {
     canonical_within(value, LEVELS_MAX)
 }
 
 /// Whether two values are equal.
-pub(super) fn is_equal(a: &RawValue, b: &RawValue) -> bool {
+pub fn is_equal(a: &RawValue, b: &RawValue) -> bool {
     a.get() == b.get() || canonical(a) == canonical(b)
 }
 
@@ -160,7 +199,7 @@ fn not_json(error: &serde_json::Error) -> RejectedAnswer {
     ))
 }
 
-/// Follows the remaining names of a pointer through nested objects, and returns the value at its end.
+/// Follows the remaining tokens of a pointer through objects and arrays, and returns the value at its end.
 struct Descend<'p>(&'p [String]);
 
 impl<'de> DeserializeSeed<'de> for Descend<'_> {
@@ -170,7 +209,7 @@ impl<'de> DeserializeSeed<'de> for Descend<'_> {
         if self.0.is_empty() {
             return serde::Deserialize::deserialize(reader).map(Some);
         }
-        reader.deserialize_map(self)
+        reader.deserialize_any(self)
     }
 }
 
@@ -178,7 +217,24 @@ impl<'de> Visitor<'de> for Descend<'_> {
     type Value = Option<&'de RawValue>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
+        f.write_str("an object or an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
+        let wanted = self.0.first().and_then(|token| index(token));
+        let mut found = None;
+        for position in 0.. {
+            let read = if wanted == Some(position) {
+                let element = array.next_element_seed(Descend(&self.0[1..]))?;
+                element.map(|value| found = value)
+            } else {
+                array.next_element::<IgnoredAny>()?.map(drop)
+            };
+            if read.is_none() {
+                break;
+            }
+        }
+        Ok(found)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
@@ -239,7 +295,10 @@ mod tests {
         assert_eq!(find(body, "/a/b").unwrap(), "[1, 2.50]");
         assert_eq!(find(body, "/a/").unwrap(), "null");
         assert_eq!(find(body, "/xy").unwrap(), "{}");
-        for nowhere in ["/b", "/a/c", "/a/b/0", "/s/t"] {
+        assert_eq!(find(body, "/a/b/1").unwrap(), "2.50");
+        for nowhere in [
+            "/b", "/a/c", "/a/b/2", "/a/b/01", "/a/b/-", "/a/b/0/0", "/s/t",
+        ] {
             assert_eq!(find(body, nowhere), None, "{nowhere}");
         }
         for broken in ["", "{", "{}x", "nul", "{\"a\":}"] {

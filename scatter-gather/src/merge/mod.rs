@@ -14,20 +14,27 @@
 //! **Memory.** `merge_bytes` limits the state. The answer that exceeds it is rejected with [`Reason::MergeBytes`].
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod builtin;
 mod concat;
 mod count;
+mod document;
 mod each;
 mod first;
 mod fold;
+mod frame;
 mod group_by;
+mod groups;
 mod histogram;
-mod json;
+pub(crate) mod json;
 mod json_merge;
-mod line;
+pub(crate) mod line;
 mod majority;
 mod min_max;
 mod number;
+mod optional;
 mod pointer;
+mod request;
+mod sort;
 mod spec;
 mod sum;
 mod top_k;
@@ -35,19 +42,24 @@ mod top_k;
 #[cfg(test)]
 mod tests;
 
+pub use builtin::Builtin;
 pub use concat::ConcatOptions;
 pub use count::CountOptions;
-pub use group_by::GroupByOptions;
+pub use group_by::{GroupByOptions, GroupOrder};
 pub use histogram::HistogramOptions;
+#[doc(hidden)]
+pub use json::is_equal;
 pub(crate) use json::is_json;
 pub use json_merge::{JsonOptions, OnArrays, OnConflict};
-pub(crate) use line::line;
-#[cfg(feature = "server")]
-pub(crate) use line::read_line;
 pub use majority::MajorityOptions;
 pub use pointer::{Pointer, PointerError};
-pub use spec::{Builtin, HttpOptions, MergeContainer, MergeSpec, NoOptions, PointerOptions};
-pub use top_k::{Order, TopKOptions};
+pub(crate) use request::Echo;
+pub use request::{MergeRequest, Page};
+pub(crate) use sort::FIELDS_MAX;
+pub use sort::{MissingScores, Order, ScoreKind, SortField};
+pub use spec::{HttpOptions, MergeContainer, MergeSpec, NoOptions, PointerOptions};
+pub(crate) use top_k::KEPT_MAX;
+pub use top_k::TopKOptions;
 
 use crate::gather::Reason;
 use bytes::Bytes;
@@ -170,6 +182,16 @@ impl From<MergeFailure> for Error {
 pub trait Merger: Send + Sync + 'static {
     /// Creates the state of a request, which may use `merge_bytes` bytes of memory.
     fn init(&self, merge_bytes: usize) -> Box<dyn MergeAccumulator>;
+
+    /// Creates the state like [`Merger::init`], which it calls by default. Implement it if the result depends on the request.
+    /// If the definition has `page`, the merger must cut [`MergeRequest::page`].
+    fn init_for(
+        &self,
+        merge_bytes: usize,
+        _request: &MergeRequest<'_>,
+    ) -> Box<dyn MergeAccumulator> {
+        self.init(merge_bytes)
+    }
 
     /// Returns the `Accept` header for the leaves. It is used if the client sent none, or asked for a content type of Quorate.
     fn accepts(&self) -> &'static str {

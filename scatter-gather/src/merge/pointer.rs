@@ -1,7 +1,4 @@
-//! JSON pointers (RFC 6901) to members of objects.
-//!
-//! A merger also uses its pointer to build the objects around its result, which is not possible with an array index. Therefore
-//! each token of a pointer is the name of a member.
+//! JSON pointers (RFC 6901). A token such as `0` is an index or the name of a member, depending on the document.
 
 use super::json;
 use serde::de::Error as _;
@@ -46,19 +43,41 @@ impl Pointer {
         self.tokens.starts_with(&other.tokens) || other.tokens.starts_with(&self.tokens)
     }
 
-    /// Returns the text of a document with the JSON text `value` at this pointer.
-    pub(super) fn wrap(&self, value: &str) -> String {
-        let names = self.tokens.iter().map(|t| t.len() + 8).sum::<usize>();
-        let mut text = String::with_capacity(value.len() + names);
-        for token in &self.tokens {
-            text.push('{');
-            text.push_str(&json::quoted(token));
-            text.push(':');
-        }
-        text.push_str(value);
-        text.extend(self.tokens.iter().map(|_| '}'));
-        text
+    /// Returns the pointer to a member of the whole document.
+    pub(crate) fn member(name: &str) -> Self {
+        let tokens = vec![name.to_owned()];
+        Self { tokens }
     }
+
+    /// Returns whether the pointer can lead through an array.
+    pub(super) fn has_index(&self) -> bool {
+        self.tokens.iter().any(|token| index(token).is_some())
+    }
+
+    /// Returns the text of nested objects with the JSON text `value` at this pointer.
+    pub(super) fn wrap(&self, value: &str) -> String {
+        wrap(&self.tokens, value)
+    }
+}
+
+/// See [`Pointer::wrap`].
+pub(super) fn wrap(tokens: &[String], value: &str) -> String {
+    let names = tokens.iter().map(|t| t.len() + 8).sum::<usize>();
+    let mut text = String::with_capacity(value.len() + names);
+    for token in tokens {
+        text.push('{');
+        text.push_str(&json::quoted(token));
+        text.push(':');
+    }
+    text.push_str(value);
+    text.extend(tokens.iter().map(|_| '}'));
+    text
+}
+
+/// Reads a token as the index of an array, which has no sign and no leading zero.
+pub(super) fn index(token: &str) -> Option<usize> {
+    let is_plain = matches!(token.as_bytes(), [b'0'] | [b'1'..=b'9', ..]);
+    is_plain.then(|| token.parse().ok())?
 }
 
 impl FromStr for Pointer {

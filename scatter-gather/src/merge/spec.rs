@@ -3,26 +3,17 @@
 //! A merger is an object with one member, whose name is the merger and whose value is its options, such as
 //! `{"sum":{"pointer":"/value"}}`. A merger that needs no options can be written as its name, such as `"concat"`.
 
-use super::concat::{Concat, ConcatOptions};
-use super::count::{Count, CountOptions};
-use super::each::Each;
-use super::first::First;
-use super::fold::{Fold, Limited};
-use super::group_by::{GroupBy, GroupByOptions};
-use super::histogram::{Histogram, HistogramOptions};
-use super::json_merge::{JsonMerge, JsonOptions};
-use super::majority::{Majority, MajorityOptions};
-use super::min_max::MinMax;
-use super::sum::SumFold;
-use super::top_k::{TopK, TopKOptions};
-use super::{MergeAccumulator, Merger, Pointer};
+use super::each::PARTS_MAX;
+use super::{
+    Builtin, ConcatOptions, CountOptions, GroupByOptions, HistogramOptions, JsonOptions,
+    MajorityOptions, Page, Pointer, TopKOptions,
+};
 use quorate_core::error::Error;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer};
 use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::ser::{Error as _, Serializer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use std::cmp::Ordering;
 use std::fmt;
 
 /// An object with one member, whose name is the merger and whose value is its options. A merger that needs no options
@@ -50,7 +41,7 @@ pub enum MergeSpec {
     GroupBy(GroupByOptions),
     /// Merges documents member by member.
     Json(JsonOptions),
-    /// Returns one of the answers.
+    /// Returns one of the answers. In `each`, it keeps the members that no other merger names, if all shards agree on them.
     First(NoOptions),
     /// Returns the answer of more than half of the shards.
     Majority(MajorityOptions),
@@ -77,6 +68,9 @@ pub struct NoOptions {}
 pub struct PointerOptions {
     /// The JSON pointer to the number.
     pub pointer: Pointer,
+    /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// A merge container: its URL, or its options.
@@ -84,7 +78,7 @@ pub struct PointerOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     untagged,
-    expecting = "write the URL of the merge container, or {\"url\":…,\"pure\":true}"
+    expecting = "write the URL of the merge container, or {\"url\":…,\"pure\":true,\"body\":true,\"headers\":[…]}"
 )]
 pub enum MergeContainer {
     /// The URL.
@@ -106,10 +100,16 @@ fn object<'de, D: Deserializer<'de>>(reader: D) -> Result<HttpOptions, D::Error>
 pub struct HttpOptions {
     /// The URL of the merge container, without a path for gRPC.
     pub url: String,
-    /// Whether the container is a pure function: its result depends only on the answers, and a call has no side effects. A
+    /// Whether the container is a pure function: its result depends only on its input, and a call has no side effects. A
     /// failed call is retried only if this is true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pure: bool,
+    /// Whether the container receives the body of the client's request before the answers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub body: bool,
+    /// The headers of the client's request that the container receives, as `Quorate-Request-Header-NAME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<String>,
 }
 
 impl MergeContainer {
@@ -136,7 +136,7 @@ impl MergeSpec {
     }
 
     /// Returns a merger that keeps the `k` elements with the highest scores. `pointer` is the JSON pointer to the array
-    /// in each answer, and `score` is the pointer to the number in each element.
+    /// in each answer, and `score` is the pointer to the number or text in each element. With `page` in the definition, `k` can be 0.
     ///
     /// # Errors
     /// A text is not a JSON pointer.
@@ -169,6 +169,16 @@ impl MergeSpec {
 
     /// Rejects invalid options. The message names the field and the remedy.
     pub fn check(&self) -> Result<(), Error> {
+        self.check_for(None)
+    }
+
+    /// Rejects options that are invalid for requests with this page.
+    pub(crate) fn check_for(&self, page: Option<&Page>) -> Result<(), Error> {
+        if !(1..=PARTS_MAX).contains(&self.parts().len()) {
+            return Err(Error::invalid(format!(
+                "merge.each: name 1 to {PARTS_MAX} mergers"
+            )));
+        }
         let alone = |part: &Self| matches!(part, Self::Each(_) | Self::Http(_) | Self::Grpc(_));
         if let Self::Each(parts) = self
             && parts.iter().any(alone)
@@ -177,34 +187,40 @@ impl MergeSpec {
                 "merge.each: the list contains each, http or grpc, which cannot be nested; list only other mergers",
             ));
         }
-        self.fold().map_or(Ok(()), |fold| fold.check())
+        self.fold(page).map_or(Ok(()), |fold| fold.check())
     }
 
-    /// Returns the initial state of the merger. Returns `None` for a merge container, which keeps its own state.
-    pub(super) fn fold(&self) -> Option<Box<dyn Fold>> {
-        Some(match self.clone() {
-            Self::Concat(options) => Box::new(Concat::new(options)),
-            Self::TopK(options) => Box::new(TopK::new(options)),
-            Self::Sum(options) => Box::new(SumFold::new(options.pointer)),
-            Self::Min(options) => Box::new(MinMax::new(options.pointer, Ordering::Less)),
-            Self::Max(options) => Box::new(MinMax::new(options.pointer, Ordering::Greater)),
-            Self::Count(options) => Box::new(Count::new(options)),
-            Self::Histogram(options) => Box::new(Histogram::new(options)),
-            Self::GroupBy(options) => Box::new(GroupBy::new(options)),
-            Self::Json(options) => Box::new(JsonMerge::new(options)),
-            Self::First(_) => Box::new(First::default()),
-            Self::Majority(options) => Box::new(Majority::new(options)),
-            Self::Each(parts) => {
-                let parts: Option<Vec<_>> = parts.iter().map(Self::fold).collect();
-                Box::new(Each { parts: parts? })
-            }
-            Self::Http(_) | Self::Grpc(_) => return None,
+    /// Returns the mergers of `each`, or this merger.
+    pub(crate) fn parts(&self) -> &[Self] {
+        match self {
+            Self::Each(parts) => parts,
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    fn top_ks(&self) -> impl Iterator<Item = &TopKOptions> {
+        self.parts().iter().filter_map(|part| match part {
+            Self::TopK(options) => Some(options),
+            _ => None,
         })
+    }
+
+    /// Returns the mergers that cut the page of a client: the only `top_k`, or those without `k`.
+    pub(crate) fn paged(&self) -> impl Iterator<Item = &TopKOptions> {
+        let is_alone = self.top_ks().count() == 1;
+        self.top_ks()
+            .filter(move |options| is_alone || options.k == 0)
+    }
+
+    /// Returns the number of best elements that an inner node sends to its parent, or `None` without a `top_k`.
+    pub(crate) fn kept(&self, page: Option<&Page>) -> Option<usize> {
+        let kept = |options: &TopKOptions| page.map_or(options.k + options.offset, Page::end);
+        self.top_ks().map(kept).min()
     }
 
     /// Returns the merger, or `None` for a merge container.
     pub fn merger(&self) -> Option<Builtin> {
-        self.fold().map(|_| Builtin(self.clone()))
+        Builtin::new(self)
     }
 }
 
@@ -215,34 +231,6 @@ fn has_array_as_options(definition: &Value) -> bool {
         Value::Array(parts) => name != "each" || parts.iter().any(has_array_as_options),
         _ => false,
     })
-}
-
-/// A built-in merger.
-#[derive(Clone, Debug)]
-pub struct Builtin(MergeSpec);
-
-impl Builtin {
-    fn fold(&self) -> Box<dyn Fold> {
-        let fold = self.0.fold();
-        fold.expect("a Builtin is created only from a specification that has a fold")
-    }
-}
-
-impl Merger for Builtin {
-    fn init(&self, merge_bytes: usize) -> Box<dyn MergeAccumulator> {
-        Box::new(Limited {
-            fold: self.fold(),
-            merge_bytes,
-        })
-    }
-
-    fn accepts(&self) -> &'static str {
-        if self.fold().reads_json() {
-            "application/json"
-        } else {
-            "*/*"
-        }
-    }
 }
 
 impl Serialize for MergeSpec {

@@ -3,32 +3,25 @@
 //! At most `k + offset` elements are kept. They are ordered by score, key, shard and position, so that elements with equal
 //! scores have the same order for every order of arrival. If the option `key` is set, only the best element for each key
 //! counts.
+//!
+//! The page of a client is right only if the leaves have cut their arrays by the same order. With a page, an answer in another
+//! order is therefore rejected, and elements with equal scores stay in the order of their leaf.
 
 use super::fold::{Fold, Staged};
-use super::number::Decimal;
-use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
+use super::sort::{Comparable, FIELDS_MAX, MissingScores, Order, ScoreKind, SortField};
+use super::{MergeFailure, Merged, Page, Pointer, RejectedAnswer, ShardAnswer, json};
+use crate::gather::Reason;
 use quorate_core::error::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The maximum of `k + offset`.
-const KEPT_MAX: usize = 10_000;
+pub(crate) const KEPT_MAX: usize = 10_000;
 /// The size of an entry without its texts, in bytes.
 const ENTRY_BYTES: usize = 96;
-
-/// The order of the scores.
-#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Order {
-    /// The highest score is the best.
-    #[default]
-    Desc,
-    /// The lowest score is the best.
-    Asc,
-}
 
 /// The options of `top_k`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
@@ -43,7 +36,8 @@ pub struct TopKOptions {
     /// The JSON pointer to the key within an element. Elements with the same key count once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Pointer>,
-    /// The number of elements in the result.
+    /// The number of elements in the result. It can be absent or 0 if the definition has `page`, whose limit replaces it.
+    #[serde(default, skip_serializing_if = "crate::definition::is_default")]
     pub k: usize,
     /// The number of best elements to skip.
     #[serde(default, skip_serializing_if = "crate::definition::is_default")]
@@ -51,11 +45,27 @@ pub struct TopKOptions {
     /// The order of the scores.
     #[serde(default)]
     pub order: Order,
+    /// How the scores are read. Absent: as numbers, or as texts in the order of their code points.
+    #[serde(rename = "as", default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<ScoreKind>,
+    /// The place of elements whose score is absent or `null`. Absent: their answer is rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<MissingScores>,
+    /// The fields that order elements with equal scores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub then: Vec<SortField>,
+    /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// The state of `top_k`.
 pub(super) struct TopK {
     options: TopKOptions,
+    /// The whole order, which has at least one field.
+    fields: Vec<SortField>,
+    is_paged: bool,
+    types: Types,
     /// The elements, the best first.
     kept: Vec<Entry>,
 }
@@ -67,16 +77,82 @@ struct Entry {
 
 /// The values that determine the order of the elements.
 struct Rank {
-    score: Decimal,
-    key: Option<Box<str>>,
+    /// The score of the first field. It is separate, so that an order with one field allocates no list.
+    score: Comparable,
+    further: Box<[Comparable]>,
+    key: Comparable,
+    /// The greatest key of the elements with equal scores that the leaf has put before this one, if it exceeds `key`.
+    behind: Option<Arc<Comparable>>,
     index: u32,
     position: usize,
 }
 
+impl Rank {
+    fn scores(&self) -> impl Iterator<Item = &Comparable> {
+        std::iter::once(&self.score).chain(&self.further)
+    }
+
+    fn tiebreak(&self) -> &Comparable {
+        self.behind.as_deref().unwrap_or(&self.key)
+    }
+
+    fn bytes(&self) -> usize {
+        let values = self
+            .scores()
+            .chain([&self.key])
+            .chain(self.behind.as_deref());
+        size_of_val(&*self.further) + values.map(Comparable::bytes).sum::<usize>()
+    }
+}
+
+/// The types that the scores have had, with one bit for each field. Servers differ in how they order numbers among texts.
+#[derive(Clone, Copy, Default)]
+struct Types {
+    numbers: u64,
+    texts: u64,
+}
+
+impl Types {
+    fn add(&mut self, rank: &Rank) {
+        for (field, score) in rank.scores().take(2 * FIELDS_MAX).enumerate() {
+            self.numbers |= u64::from(matches!(score, Comparable::Number(_))) << field;
+            self.texts |= u64::from(matches!(score, Comparable::Text(_))) << field;
+        }
+    }
+
+    /// Returns the description of the first field that has both types as an error.
+    fn check(self, fields: &[SortField]) -> Result<(), String> {
+        let mixed = fields.get((self.numbers & self.texts).trailing_zeros() as usize);
+        mixed.map_or(Ok(()), |field| {
+            Err(format!(
+                "the scores at {} are both numbers and texts: let the leaves send one type, or set \"as\":\"number\"",
+                field.score
+            ))
+        })
+    }
+}
+
 impl TopK {
-    pub(super) fn new(options: TopKOptions) -> Self {
+    pub(super) fn new(mut options: TopKOptions, page: Option<&Page>) -> Self {
+        let mut fields = Vec::new();
+        if let Some(page) = page {
+            (options.offset, options.k) = (page.offset, page.limit);
+            fields.clone_from(&page.order);
+        }
+        if fields.is_empty() {
+            fields.push(SortField {
+                score: options.score.clone(),
+                order: options.order,
+                kind: options.kind,
+                missing: options.missing,
+            });
+        }
+        fields.extend_from_slice(&options.then);
         Self {
             options,
+            fields,
+            is_paged: page.is_some(),
+            types: Types::default(),
             kept: Vec::new(),
         }
     }
@@ -85,78 +161,132 @@ impl TopK {
         self.options.k.saturating_add(self.options.offset)
     }
 
-    /// Compares by score, the better one first.
-    fn by_score(&self, a: &Rank, b: &Rank) -> Ordering {
-        match self.options.order {
-            Order::Asc => a.score.cmp(&b.score),
-            Order::Desc => b.score.cmp(&a.score),
-        }
+    /// Compares by the scores, the better element first.
+    fn by_scores(&self, a: &Rank, b: &Rank) -> Ordering {
+        self.fields[0].compare(&a.score, &b.score).then_with(|| {
+            let further = self.fields[1..]
+                .iter()
+                .zip(a.further.iter().zip(&b.further));
+            let mut further = further.map(|(field, (a, b))| field.compare(a, b));
+            further
+                .find(|order| order.is_ne())
+                .unwrap_or(Ordering::Equal)
+        })
     }
 
     fn compare(&self, a: &Rank, b: &Rank) -> Ordering {
-        self.by_score(a, b)
-            .then_with(|| a.key.cmp(&b.key))
+        self.by_scores(a, b)
+            .then_with(|| a.tiebreak().cmp(b.tiebreak()))
             .then(a.index.cmp(&b.index))
             .then(a.position.cmp(&b.position))
     }
 
-    /// Returns the elements of an answer that may be among the best, with their texts.
-    fn read<'a>(&self, answer: &'a ShardAnswer) -> Result<Vec<(Rank, &'a str)>, RejectedAnswer> {
+    /// Returns the elements of an answer that may be among the best, with their texts, and records the types of all scores.
+    fn read<'a>(
+        &self,
+        answer: &'a ShardAnswer,
+        types: &mut Types,
+    ) -> Result<Vec<(Rank, &'a str)>, RejectedAnswer> {
         let elements = json::elements(answer, &self.options.pointer)?;
         let full = self.kept.len() == self.capacity();
         let worst = self.kept.last().filter(|_| full);
+        let is_candidate = |(rank, _): &(Rank, &str)| {
+            worst.is_none_or(|worst| self.by_scores(rank, &worst.rank).is_le())
+        };
         let mut found = Vec::new();
+        let mut previous: Option<(Rank, &str)> = None;
         for (position, element) in elements.into_iter().enumerate() {
-            let rank = Rank {
-                score: self.score(element)?,
+            let further = self.fields[1..].iter().map(|field| field.read(element));
+            let mut rank = Rank {
+                score: self.fields[0].read(element)?,
+                further: further.collect::<Result<_, _>>()?,
                 key: self.key(element)?,
+                behind: None,
                 index: answer.index,
                 position,
             };
-            if worst.is_none_or(|worst| self.by_score(&rank, &worst.rank).is_le()) {
-                found.push((rank, element.get()));
+            types.add(&rank);
+            types
+                .check(&self.fields)
+                .map_err(RejectedAnswer::malformed)?;
+            if self.is_paged
+                && let Some((previous, _)) = &previous
+            {
+                self.follow(previous, &mut rank)?;
             }
+            found.extend(previous.replace((rank, element.get())).filter(is_candidate));
         }
+        found.extend(previous.filter(is_candidate));
         Ok(found)
     }
 
-    fn score(&self, element: &RawValue) -> Result<Decimal, RejectedAnswer> {
-        let score = part(element, &self.options.score, "score")?;
-        json::decimal(score, &self.options.score)
+    /// Keeps an element behind its predecessor in the answer. If a smaller key moved it forward, a longer answer of the leaf would
+    /// change the earlier pages.
+    fn follow(&self, previous: &Rank, rank: &mut Rank) -> Result<(), RejectedAnswer> {
+        match self.by_scores(previous, rank) {
+            Ordering::Equal if *previous.tiebreak() > rank.key => {
+                let behind = previous.behind.clone();
+                rank.behind = behind.or_else(|| Some(Arc::new(previous.key.clone())));
+                Ok(())
+            }
+            Ordering::Less | Ordering::Equal => Ok(()),
+            Ordering::Greater => {
+                let equal = previous
+                    .scores()
+                    .zip(rank.scores())
+                    .take_while(|(a, b)| a == b);
+                Err(RejectedAnswer {
+                    reason: Reason::Unordered,
+                    detail: format!(
+                        "element {} of the answer is out of order by {}, so the page could be wrong: top_k and page.sort must have the order of the leaves",
+                        rank.position,
+                        self.fields[equal.count()].score
+                    ),
+                })
+            }
+        }
     }
 
-    fn key(&self, element: &RawValue) -> Result<Option<Box<str>>, RejectedAnswer> {
+    fn key(&self, element: &RawValue) -> Result<Comparable, RejectedAnswer> {
         let Some(pointer) = &self.options.key else {
-            return Ok(None);
+            return Ok(Comparable::Null);
         };
-        Ok(Some(json::canonical(part(element, pointer, "key")?).into()))
+        let key = json::at(element.get(), pointer)?.ok_or_else(|| {
+            RejectedAnswer::malformed(format!("an element of the answer has no key at {pointer}"))
+        })?;
+        // Without a page, 278 precedes 7, because released definitions keep their results.
+        Ok(match self.is_paged {
+            true => Comparable::read(key),
+            false => Comparable::Json(json::canonical(key).into()),
+        })
     }
 
-    fn write(&self, entries: &[Entry]) -> Merged {
+    fn write(&self, entries: &[Entry]) -> Result<Merged, MergeFailure> {
+        self.types
+            .check(&self.fields)
+            .map_err(MergeFailure::NoResult)?;
         let elements: Vec<&str> = entries.iter().map(|entry| &*entry.element).collect();
         let elements = format!("[{}]", elements.join(","));
-        Merged::json(self.options.pointer.wrap(&elements))
+        Ok(Merged::json(self.options.pointer.wrap(&elements)))
     }
-}
-
-fn part<'e>(
-    element: &'e RawValue,
-    pointer: &Pointer,
-    name: &str,
-) -> Result<&'e RawValue, RejectedAnswer> {
-    json::at(element.get(), pointer)?.ok_or_else(|| {
-        RejectedAnswer::malformed(format!(
-            "an element of the answer has no {name} at {pointer}"
-        ))
-    })
 }
 
 impl Fold for TopK {
     fn check(&self) -> Result<(), Error> {
         let (k, all) = (self.options.k, self.capacity());
-        if k == 0 || all > KEPT_MAX {
+        if k == 0 {
+            return Err(Error::invalid(format!(
+                "merge.top_k.k: it is missing or 0: use 1 to {KEPT_MAX}, or let the client choose with page"
+            )));
+        }
+        if all > KEPT_MAX {
             return Err(Error::invalid(format!(
                 "merge.top_k.k: k is {k} and k + offset is {all}: use 1 to {KEPT_MAX}"
+            )));
+        }
+        if self.options.then.len() > FIELDS_MAX {
+            return Err(Error::invalid(format!(
+                "merge.top_k.then: name at most {FIELDS_MAX} fields"
             )));
         }
         if self.options.score.is_root() && self.options.key.is_some() {
@@ -172,7 +302,8 @@ impl Fold for TopK {
     }
 
     fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
-        let new = self.read(answer)?;
+        let mut types = Types::default();
+        let new = self.read(answer, &mut types)?;
         let kept = self.kept.iter().map(|entry| (&entry.rank, &*entry.element));
         let all = kept.chain(new.iter().map(|(rank, element)| (rank, *element)));
         let mut all: Vec<_> = all.enumerate().collect();
@@ -182,16 +313,13 @@ impl Fold for TopK {
             all.retain(|(_, (rank, _))| seen.insert(&rank.key));
         }
         all.truncate(self.capacity());
-        let size = |rank: &Rank, element: &str| {
-            ENTRY_BYTES
-                + rank.score.bytes()
-                + element.len()
-                + rank.key.as_ref().map_or(0, |key| key.len())
-        };
+        let size = |rank: &Rank, element: &str| ENTRY_BYTES + rank.bytes() + element.len();
         let sizes = all.iter().map(|(_, (rank, element))| size(rank, element));
         let bytes = sizes.sum();
         let page: Vec<usize> = all.into_iter().map(|(at, _)| at).collect();
         Ok(Staged::new(bytes, move || {
+            self.types.numbers |= types.numbers;
+            self.types.texts |= types.texts;
             let mut old: Vec<_> = self.kept.drain(..).map(Some).collect();
             let mut new: Vec<_> = new.into_iter().map(Some).collect();
             self.kept.extend(page.into_iter().filter_map(|at| {
@@ -207,11 +335,11 @@ impl Fold for TopK {
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {
-        Ok(self.write(&self.kept))
+        self.write(&self.kept)
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {
         let from = self.options.offset.min(self.kept.len());
-        Ok(self.write(&self.kept[from..]))
+        self.write(&self.kept[from..])
     }
 }

@@ -118,7 +118,7 @@ impl Root {
         origin: Origin,
         merger: Option<Arc<dyn Merger>>,
     ) -> Result<Arc<Fanout>, Error> {
-        self.check(&spec)?;
+        self.check(&spec, merger.is_some())?;
         let mut all = ignore_poison(self.fanouts.write());
         let before = all.get(name);
         if let Some(before) = before {
@@ -144,7 +144,8 @@ impl Root {
     pub(crate) fn put_file(&self, specs: &BTreeMap<Name, FanoutSpec>) -> Result<(), String> {
         let named = |name: &Name, error: Error| format!("{name}: {}", error.detail);
         for (name, spec) in specs {
-            self.check(spec).map_err(|error| named(name, error))?;
+            self.check(spec, false)
+                .map_err(|error| named(name, error))?;
         }
         let mut all = ignore_poison(self.fanouts.write());
         let mut next = all.clone();
@@ -168,8 +169,8 @@ impl Root {
     }
 
     /// Rejects a definition that is invalid, or whose hosts this root cannot call.
-    fn check(&self, spec: &FanoutSpec) -> Result<(), Error> {
-        spec.check()?;
+    fn check(&self, spec: &FanoutSpec, has_own_merger: bool) -> Result<(), Error> {
+        spec.check_with(has_own_merger)?;
         if !self.hosts.is_secured() && spec.is_secured() {
             return Err(Error::invalid(
                 "shards.replicas, merge: https:// needs a certificate authority: set QUORATE_SERVERS_CA, or write http://",

@@ -1,7 +1,9 @@
 //! Definitions of fan-outs in Rust.
 
 use super::{Inner, Scatter};
-use crate::definition::{FanoutSpec, HedgeSpec, LimitsSpec, PolicySpec, RetrySpec, ShardSpec};
+use crate::definition::{
+    FanoutSpec, HedgeSpec, LimitsSpec, PageSpec, PolicySpec, RetrySpec, ShardSpec,
+};
 use crate::leaf::Leaf;
 use crate::merge::{ConcatOptions, MergeSpec, Merger};
 use crate::pool::{Admission, AdmissionCaps, Hosts, LeafUrl, Protocol};
@@ -124,6 +126,12 @@ impl Builder {
     #[must_use]
     pub fn merge(self, merge: MergeSpec) -> Self {
         self.edit(|spec| spec.merge = merge)
+    }
+
+    /// Sets where a request has its page and its order. `top_k` then returns that page.
+    #[must_use]
+    pub fn page(self, page: PageSpec) -> Self {
+        self.edit(|spec| spec.page = Some(page))
     }
 
     /// Sets a merger written in Rust.

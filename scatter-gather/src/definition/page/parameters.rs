@@ -1,0 +1,202 @@
+//! Reads and changes the parameters of a request. All other bytes of its query string and body stay as they are.
+
+use super::{CountParameter, RefusedParameter, SortParameter};
+use crate::definition::template::ESCAPED;
+use crate::merge::{Pointer, json};
+use bytes::Bytes;
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+use quorate_core::error::Error;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::fmt::{self, Display};
+
+/// One place of a parameter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place<'a> {
+    Query(&'a str),
+    Body(&'a Pointer),
+}
+
+/// The places of a parameter in the query string and in the body.
+#[derive(Clone, Copy)]
+pub(super) struct Places<'a>(Option<&'a str>, Option<&'a Pointer>);
+
+impl<'a> Places<'a> {
+    pub(super) fn iter(self) -> impl Iterator<Item = Place<'a>> {
+        self.0
+            .map(Place::Query)
+            .into_iter()
+            .chain(self.1.map(Place::Body))
+    }
+}
+
+impl CountParameter {
+    pub(super) fn places(&self) -> Places<'_> {
+        Places(self.query.as_deref(), self.body.as_ref())
+    }
+}
+
+impl SortParameter {
+    pub(super) fn places(&self) -> Places<'_> {
+        Places(self.query.as_deref(), self.body.as_ref())
+    }
+}
+
+impl RefusedParameter {
+    pub(super) fn places(&self) -> Places<'_> {
+        Places(self.query.as_deref(), self.body.as_ref())
+    }
+}
+
+impl Place<'_> {
+    /// Returns the error for a client whose parameter has this problem.
+    pub(super) fn refusal(self, problem: impl Display) -> Error {
+        Error::invalid(format!("{self}: {problem}"))
+    }
+}
+
+impl Display for Place<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Query(name) => write!(f, "the parameter {name}"),
+            Self::Body(pointer) => write!(f, "{pointer} in the body"),
+        }
+    }
+}
+
+/// The value of a parameter.
+pub(super) enum Given<'a> {
+    Text(Cow<'a, str>),
+    Json(&'a RawValue),
+}
+
+/// The parts of a request that have parameters.
+pub(super) struct Parameters {
+    pub(super) query: String,
+    pub(super) body: Bytes,
+    /// Whether the client has sent a body.
+    has_body: bool,
+}
+
+impl Parameters {
+    pub(super) fn new(query: &str, body: &Bytes) -> Self {
+        Self {
+            query: query.to_owned(),
+            body: body.clone(),
+            has_body: !body.is_empty(),
+        }
+    }
+
+    /// Returns the place that a parameter has in this request.
+    pub(super) fn place<'a>(&self, places: Places<'a>) -> Result<Place<'a>, Error> {
+        match places {
+            // Some servers would use the value in the query string, and others would ignore it.
+            Places(Some(name), Some(pointer))
+                if self.has_body && self.has(Place::Query(name))? =>
+            {
+                Err(Place::Query(name).refusal(format!(
+                    "this request has a body: send the value there, at {pointer}"
+                )))
+            }
+            Places(_, Some(pointer)) if self.has_body => Ok(Place::Body(pointer)),
+            _ => places
+                .iter()
+                .next()
+                .ok_or_else(|| Error::invalid("page: a parameter has neither query nor body")),
+        }
+    }
+
+    /// Whether the request has a value at this place.
+    pub(super) fn has(&self, place: Place<'_>) -> Result<bool, Error> {
+        match place {
+            Place::Query(name) => Ok(self.values(name).next().is_some()),
+            Place::Body(_) => Ok(self.get(place)?.is_some()),
+        }
+    }
+
+    /// Returns the value at a place. `null` is no value.
+    pub(super) fn get(&self, place: Place<'_>) -> Result<Option<Given<'_>>, Error> {
+        match place {
+            Place::Query(name) => {
+                let mut values = self.values(name);
+                match (values.next(), values.next()) {
+                    (_, Some(_)) => Err(place.refusal("send it once")),
+                    (value, None) => Ok(value.map(|value| Given::Text(decode(value)))),
+                }
+            }
+            Place::Body(pointer) => {
+                let value = self.json().and_then(|text| json::at(text, pointer).ok());
+                let value = value.ok_or_else(|| {
+                    place.refusal("the body is not JSON: send JSON in UTF-8, without compression")
+                })?;
+                Ok(value.filter(|value| value.get() != "null").map(Given::Json))
+            }
+        }
+    }
+
+    /// Returns the count at a place.
+    pub(super) fn count(&self, place: Place<'_>) -> Result<Option<usize>, Error> {
+        let given = self.get(place)?;
+        let text = match &given {
+            None => return Ok(None),
+            Some(Given::Text(text)) => text,
+            Some(Given::Json(value)) => value.get(),
+        };
+        if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(place.refusal("send a whole number from 0, with digits only"));
+        }
+        // A number with too many digits is beyond each `max`.
+        Ok(Some(text.parse().unwrap_or(usize::MAX)))
+    }
+
+    /// Replaces or adds a count.
+    pub(super) fn set(&mut self, place: Place<'_>, count: usize) -> Result<(), Error> {
+        match place {
+            Place::Query(name) => {
+                let new = format!("{}={count}", utf8_percent_encode(name, ESCAPED));
+                let mut pairs: Vec<&str> = self.query.split_terminator('&').collect();
+                match pairs.iter_mut().find(|pair| value_of(pair, name).is_some()) {
+                    Some(pair) => *pair = &new,
+                    None => pairs.push(&new),
+                }
+                self.query = pairs.join("&");
+            }
+            Place::Body(pointer) => {
+                let body = self
+                    .json()
+                    .and_then(|text| json::with(text, pointer, &count.to_string()));
+                self.body = body
+                    .ok_or_else(|| place.refusal("it must be the member of a JSON object"))?
+                    .into();
+            }
+        }
+        Ok(())
+    }
+
+    fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
+        self.query
+            .split('&')
+            .filter_map(move |pair| value_of(pair, name))
+    }
+
+    fn json(&self) -> Option<&str> {
+        match self.body.is_empty() {
+            true => Some("{}"),
+            false => json::text(&self.body).ok(),
+        }
+    }
+}
+
+/// Returns the value of `name=value`, if the pair has this name.
+fn value_of<'a>(pair: &'a str, name: &str) -> Option<&'a str> {
+    let (own, value) = pair.split_once('=').unwrap_or((pair, ""));
+    (decode(own) == name).then_some(value)
+}
+
+/// Decodes a name or a value as `application/x-www-form-urlencoded`.
+fn decode(text: &str) -> Cow<'_, str> {
+    if text.contains('+') {
+        return decode(&text.replace('+', " ")).into_owned().into();
+    }
+    percent_decode_str(text).decode_utf8_lossy()
+}

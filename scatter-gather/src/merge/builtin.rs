@@ -1,0 +1,147 @@
+//! Assembles the state of a built-in merger for one request. An option that the definition does not use adds no layer.
+
+use super::concat::Concat;
+use super::count::Count;
+use super::document::Document;
+use super::each::Each;
+use super::first::First;
+use super::fold::{Fold, Limited};
+use super::frame::Role;
+use super::group_by::GroupBy;
+use super::histogram::Histogram;
+use super::json_merge::JsonMerge;
+use super::majority::Majority;
+use super::min_max::MinMax;
+use super::optional::Optional;
+use super::sum::SumFold;
+use super::top_k::TopK;
+use super::{MergeAccumulator, MergeRequest, MergeSpec, Merger, Page, Pointer};
+use std::cmp::Ordering;
+
+/// A built-in merger.
+#[derive(Clone, Debug)]
+pub struct Builtin {
+    spec: MergeSpec,
+    reads_json: bool,
+}
+
+impl Builtin {
+    /// Returns `None` for a merge container.
+    pub(super) fn new(spec: &MergeSpec) -> Option<Self> {
+        Some(Self {
+            reads_json: spec.fold(None)?.reads_json(),
+            spec: spec.clone(),
+        })
+    }
+
+    fn state(&self, merge_bytes: usize, page: Option<&Page>) -> Box<dyn MergeAccumulator> {
+        let fold = self.spec.fold(page);
+        let fold = fold.expect("a Builtin is created only from a specification that has a fold");
+        Box::new(Limited { fold, merge_bytes })
+    }
+}
+
+impl Merger for Builtin {
+    fn init(&self, merge_bytes: usize) -> Box<dyn MergeAccumulator> {
+        self.state(merge_bytes, None)
+    }
+
+    fn init_for(
+        &self,
+        merge_bytes: usize,
+        request: &MergeRequest<'_>,
+    ) -> Box<dyn MergeAccumulator> {
+        self.state(merge_bytes, request.page)
+    }
+
+    fn accepts(&self) -> &'static str {
+        if self.reads_json {
+            "application/json"
+        } else {
+            "*/*"
+        }
+    }
+}
+
+/// The value that a merger reads from each answer.
+struct Input<'a> {
+    source: &'a Pointer,
+    result: &'a Pointer,
+    is_optional: bool,
+}
+
+impl MergeSpec {
+    /// Returns the initial state of the merger. Returns `None` for a merge container, which keeps its own state.
+    pub(super) fn fold(&self, page: Option<&Page>) -> Option<Box<dyn Fold>> {
+        let fold = self.part(self, page)?;
+        if matches!(self, Self::Each(parts) if parts.iter().any(Self::is_first)) {
+            return Some(Box::new(Document::new(fold, Role::Kept, page)));
+        }
+        let mut inputs = self.parts().iter().filter_map(Self::input);
+        if inputs.any(|input| input.source == input.result && input.result.has_index())
+            || page.is_some_and(Page::is_described)
+        {
+            return Some(Box::new(Document::new(fold, Role::Omitted, page)));
+        }
+        Some(fold)
+    }
+
+    fn part(&self, whole: &Self, page: Option<&Page>) -> Option<Box<dyn Fold>> {
+        let fold: Box<dyn Fold> = match self {
+            Self::Concat(options) => Box::new(Concat::new(options.clone())),
+            Self::TopK(options) => {
+                let page = page.filter(|_| whole.paged().any(|paged| paged == options));
+                Box::new(TopK::new(options.clone(), page))
+            }
+            Self::Sum(options) => Box::new(SumFold::new(options.pointer.clone())),
+            Self::Min(options) => Box::new(MinMax::new(options.pointer.clone(), Ordering::Less)),
+            Self::Max(options) => Box::new(MinMax::new(options.pointer.clone(), Ordering::Greater)),
+            Self::Count(options) => Box::new(Count::new(options.clone())),
+            Self::Histogram(options) => Box::new(Histogram::new(options.clone())),
+            Self::GroupBy(options) => Box::new(GroupBy::new(options.clone())),
+            Self::Json(options) => Box::new(JsonMerge::new(*options)),
+            Self::First(_) => Box::new(First::default()),
+            Self::Majority(options) => Box::new(Majority::new(options.clone())),
+            Self::Each(parts) => {
+                let parts = parts.iter().filter(|part| !part.is_first());
+                let parts: Option<Vec<_>> = parts.map(|part| part.part(whole, page)).collect();
+                Box::new(Each { parts: parts? })
+            }
+            Self::Http(_) | Self::Grpc(_) => return None,
+        };
+        Some(match self.input().filter(|input| input.is_optional) {
+            Some(input) => Box::new(Optional::new(fold, input.source, input.result)),
+            None => fold,
+        })
+    }
+
+    fn is_first(&self) -> bool {
+        matches!(self, Self::First(_))
+    }
+
+    /// Returns `None` for mergers of whole bodies, and for `count`, which has a result even without values.
+    fn input(&self) -> Option<Input<'_>> {
+        let (source, result, is_optional) = match self {
+            Self::Concat(it) => (None, it.pointer.as_ref()?, it.optional),
+            Self::TopK(it) => (None, &it.pointer, it.optional),
+            Self::Sum(it) | Self::Min(it) | Self::Max(it) => (None, &it.pointer, it.optional),
+            Self::Histogram(it) => (it.values.as_ref(), &it.pointer, it.optional),
+            Self::GroupBy(it) => (None, &it.pointer, it.optional),
+            _ => return None,
+        };
+        Some(Input {
+            source: source.unwrap_or(result),
+            result,
+            is_optional,
+        })
+    }
+
+    /// Returns the JSON pointers at which the mergers write their results.
+    pub(crate) fn result_pointers(&self) -> Vec<Pointer> {
+        let fold = self.fold(None);
+        fold.iter()
+            .flat_map(|fold| fold.result_pointers())
+            .cloned()
+            .collect()
+    }
+}

@@ -1,0 +1,92 @@
+//! The option `optional` of mergers. Servers omit their statistics if nothing matches, and their facets if none were requested.
+
+use super::fold::{Fold, Staged};
+use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
+use quorate_core::error::Error;
+
+/// What an answer has at a pointer. The result has the greatest presence of all answers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Presence {
+    Absent,
+    Null,
+    Value,
+}
+
+impl Presence {
+    pub(super) fn of(answer: &ShardAnswer, pointer: &Pointer) -> Result<Self, RejectedAnswer> {
+        Ok(match json::find(answer, pointer)? {
+            None => Self::Absent,
+            Some(value) if value.get() == "null" => Self::Null,
+            Some(_) => Self::Value,
+        })
+    }
+}
+
+/// A merger that skips the answers without its value.
+pub(super) struct Optional {
+    fold: Box<dyn Fold>,
+    /// The place of the value in the answer of a leaf.
+    source: Pointer,
+    /// Its place in the result, and thus in the answer of an inner node.
+    result: Pointer,
+    presence: Presence,
+    bytes: usize,
+}
+
+impl Optional {
+    pub(super) fn new(fold: Box<dyn Fold>, source: &Pointer, result: &Pointer) -> Self {
+        Self {
+            fold,
+            source: source.clone(),
+            result: result.clone(),
+            presence: Presence::Absent,
+            bytes: 0,
+        }
+    }
+
+    /// Returns the result if no answer has had the value.
+    fn without_value(&self) -> Option<Merged> {
+        match self.presence {
+            Presence::Value => None,
+            Presence::Absent if !self.result.is_root() => Some(Merged::json("{}")),
+            _ => Some(Merged::json(self.result.wrap("null"))),
+        }
+    }
+}
+
+impl Fold for Optional {
+    fn check(&self) -> Result<(), Error> {
+        self.fold.check()
+    }
+
+    fn result_pointers(&self) -> Vec<&Pointer> {
+        self.fold.result_pointers()
+    }
+
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+        let pointer = if answer.nested {
+            &self.result
+        } else {
+            &self.source
+        };
+        let given = Presence::of(answer, pointer)?;
+        let staged = match given {
+            Presence::Value => self.fold.stage(answer)?,
+            Presence::Absent | Presence::Null => Staged::new(self.bytes, || {}),
+        };
+        let (presence, bytes) = (&mut self.presence, &mut self.bytes);
+        Ok(Staged::new(staged.bytes, move || {
+            *presence = given.max(*presence);
+            *bytes = staged.bytes;
+            staged.commit();
+        }))
+    }
+
+    fn partial(&self) -> Result<Merged, MergeFailure> {
+        self.without_value().map_or_else(|| self.fold.partial(), Ok)
+    }
+
+    fn finish(&self) -> Result<Merged, MergeFailure> {
+        self.without_value().map_or_else(|| self.fold.finish(), Ok)
+    }
+}
