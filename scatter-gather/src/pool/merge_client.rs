@@ -3,14 +3,18 @@
 //!
 //! The whole answers are stored until all shards have an outcome. Then one call sends them in the order of the shards.
 //! Over HTTP, each is a JSON line. Over gRPC, they are the messages of a stream. A successful response is the result.
+//!
+//! The headers of the call describe the client's request. If the definition asks for its body, that precedes the answers.
 
 use super::address::LeafUrl;
 use super::call::Call;
 use super::grpc::merge as grpc;
 use super::host::Host;
+use super::merge_headers::RequestParts;
 use crate::forward::VIA;
+use crate::merge::line::{line, request_line};
 use crate::merge::{
-    MergeAccumulator, MergeFailure, Merged, Merger, RejectedAnswer, ShardAnswer, line,
+    MergeAccumulator, MergeFailure, MergeRequest, Merged, Merger, RejectedAnswer, ShardAnswer,
 };
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -35,11 +39,55 @@ pub struct MergeClient {
     pub(crate) reply_bytes: u64,
     /// The value of the header `Quorate-Via`, with which a fan-out detects that it is its own merge container.
     pub(crate) via: Option<HeaderValue>,
+    /// The parts of the client's request that the container receives.
+    pub(crate) parts: Arc<RequestParts>,
+}
+
+/// The client's request, encoded for the call.
+#[derive(Default)]
+struct EncodedRequest {
+    headers: HeaderMap,
+    /// The line or the messages before the answers.
+    body: Bytes,
 }
 
 impl MergeClient {
-    fn http_call(&self, lines: Bytes, within: Duration) -> Call {
-        let mut headers = HeaderMap::new();
+    fn encode(
+        &self,
+        merge_bytes: usize,
+        request: &MergeRequest<'_>,
+    ) -> Result<EncodedRequest, MergeFailure> {
+        let headers = self.parts.headers(request)?;
+        let content_type = request.headers.get(CONTENT_TYPE);
+        let content_type = content_type.and_then(|value| value.to_str().ok());
+        let body = match (self.parts.body, self.grpc) {
+            (false, _) => Bytes::new(),
+            (true, true) => grpc::encode_request(content_type, request.body),
+            (true, false) => request_line(content_type, request.body),
+        };
+        if body.len() > merge_bytes {
+            return Err(MergeFailure::NoResult(format!(
+                "the body of the request needs more than merge_bytes ({merge_bytes}): send less, or raise it"
+            )));
+        }
+        Ok(EncodedRequest { headers, body })
+    }
+
+    fn store(
+        &self,
+        merge_bytes: usize,
+        request: Result<EncodedRequest, MergeFailure>,
+    ) -> Box<dyn MergeAccumulator> {
+        Box::new(StoredAnswers {
+            client: self.clone(),
+            merge_bytes,
+            bytes: request.as_ref().map_or(0, |request| request.body.len()),
+            request,
+            answers: BTreeMap::new(),
+        })
+    }
+
+    fn http_call(&self, mut headers: HeaderMap, lines: Bytes, within: Duration) -> Call {
         headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static("application/x-ndjson"),
@@ -62,11 +110,16 @@ impl MergeClient {
     }
 
     /// Sends the encoded answers and returns the result.
-    async fn merge(&self, answers: Bytes, within: Duration) -> Result<Merged, MergeFailure> {
+    async fn merge(
+        &self,
+        headers: HeaderMap,
+        answers: Bytes,
+        within: Duration,
+    ) -> Result<Merged, MergeFailure> {
         let call = if self.grpc {
-            grpc::call(answers, within, self.reply_bytes)
+            grpc::call(headers, answers, within, self.reply_bytes)
         } else {
-            self.http_call(answers, within)
+            self.http_call(headers, answers, within)
         };
         let failed = |problem: &dyn Display| {
             let url = &self.url;
@@ -95,12 +148,15 @@ impl MergeClient {
 
 impl Merger for MergeClient {
     fn init(&self, merge_bytes: usize) -> Box<dyn MergeAccumulator> {
-        Box::new(StoredAnswers {
-            client: self.clone(),
-            merge_bytes,
-            answers: BTreeMap::new(),
-            bytes: 0,
-        })
+        self.store(merge_bytes, Ok(EncodedRequest::default()))
+    }
+
+    fn init_for(
+        &self,
+        merge_bytes: usize,
+        request: &MergeRequest<'_>,
+    ) -> Box<dyn MergeAccumulator> {
+        self.store(merge_bytes, self.encode(merge_bytes, request))
     }
 }
 
@@ -108,6 +164,8 @@ impl Merger for MergeClient {
 struct StoredAnswers {
     client: MergeClient,
     merge_bytes: usize,
+    /// A request that cannot be sent fails the merge, and not the calls to the leaves.
+    request: Result<EncodedRequest, MergeFailure>,
     answers: BTreeMap<u32, Bytes>,
     bytes: usize,
 }
@@ -137,17 +195,22 @@ impl MergeAccumulator for StoredAnswers {
         self: Box<Self>,
         within: Duration,
     ) -> BoxFuture<'static, Result<Merged, MergeFailure>> {
+        let EncodedRequest { headers, body } = match self.request {
+            Ok(request) => request,
+            Err(failure) => return Box::pin(std::future::ready(Err(failure))),
+        };
         let mut answers = BytesMut::with_capacity(self.bytes);
+        answers.extend_from_slice(&body);
         for answer in self.answers.values() {
             answers.extend_from_slice(answer);
         }
         let (client, answers) = (self.client, answers.freeze());
         Box::pin(async move {
             let start = Instant::now();
-            match client.merge(answers.clone(), within).await {
+            match client.merge(headers.clone(), answers.clone(), within).await {
                 Err(MergeFailure::External(_)) if client.pure => {
                     let left = within.saturating_sub(start.elapsed());
-                    client.merge(answers, left).await
+                    client.merge(headers, answers, left).await
                 }
                 result => result,
             }

@@ -19,6 +19,7 @@ mod h2;
 mod host;
 mod local;
 mod merge_client;
+pub(crate) mod merge_headers;
 mod replicas;
 mod resolver;
 mod target;

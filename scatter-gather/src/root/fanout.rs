@@ -7,6 +7,7 @@ use crate::definition::{Discovery, FanoutSpec, Keys, LeafKind, ReplicaSource, Te
 use crate::forward;
 use crate::gather::{Budget, Budgets, MapId, ShardPlan, Share};
 use crate::merge::{MergeSpec, Merger};
+use crate::pool::merge_headers::RequestParts;
 use crate::pool::{
     Admission, Hosts, LeafUrl, MergeClient, Protocol, Replicas, Resolve, ShardInfo, Target,
     TargetView,
@@ -151,7 +152,7 @@ impl Fanout {
         let hop_id = forward::hop_id();
         let merger = match merger {
             Some(merger) => merger,
-            None => self::merger(&spec, hosts, &hop_id)?,
+            None => self::merger(&name, &spec, hosts, &hop_id)?,
         };
         let map = MapId {
             name: spec.map.as_deref().unwrap_or(name.as_str()).into(),
@@ -533,7 +534,12 @@ fn budgets(spec: &FanoutSpec, before: Option<&Fanout>) -> (Arc<Budget>, Arc<Budg
     (Arc::new(hedges), Arc::new(retries))
 }
 
-fn merger(spec: &FanoutSpec, hosts: &Hosts, hop_id: &str) -> Result<Arc<dyn Merger>, Error> {
+fn merger(
+    name: &Name,
+    spec: &FanoutSpec,
+    hosts: &Hosts,
+    hop_id: &str,
+) -> Result<Arc<dyn Merger>, Error> {
     if let Some(builtin) = spec.merge.merger() {
         return Ok(Arc::new(builtin));
     }
@@ -550,6 +556,7 @@ fn merger(spec: &FanoutSpec, hosts: &Hosts, hop_id: &str) -> Result<Arc<dyn Merg
         pure: container.is_pure(),
         reply_bytes: spec.limits.merge_bytes,
         via: HeaderValue::from_str(hop_id).ok(),
+        parts: Arc::new(RequestParts::new(name.as_str(), container)?),
     }))
 }
 

@@ -474,7 +474,6 @@ async fn merge_containers() {
     let shown = root.get("/v1/fanouts/grpc").await.json();
     assert_eq!(shown["definition"]["merge"], value!({"grpc": merge}));
     let piece = |index, more| pb::MergePiece {
-        request: false,
         shard: "0".to_owned(),
         index,
         status: 200,
@@ -482,8 +481,14 @@ async fn merge_containers() {
         more,
         ..pb::MergePiece::default()
     };
+    let request = |more| pb::MergePiece {
+        request: true,
+        ..piece(0, more)
+    };
     let mut client = MergeClient::new(channel(&merge).await);
     for bad in [
+        vec![request(true), piece(0, false)],
+        vec![piece(0, false), request(false)],
         vec![piece(0, true)],
         vec![piece(0, true), piece(1, false)],
         vec![pb::MergePiece {
@@ -502,6 +507,8 @@ async fn merge_containers() {
     for bad in [
         "x",
         "{}",
+        r#"{"request":true}"#,
+        r#"{"status":200,"body":1}"#,
         r#"{"shard":"0","status":200}"#,
         r#"{"shard":"0","status":200,"body_base64":"%"}"#,
     ] {
