@@ -188,15 +188,17 @@ pub fn show(teller: &Teller, progress: FilmProgress) {
     teller.set_bar(progress.done, progress.jobs, message);
 }
 
-/// Runs all checks of the result in the directory `result`.
+/// Runs all checks of the result in the directory `result`. `settings` are those of the request: the workers write the
+/// summary, so its settings must not decide what the checks accept.
 pub(crate) async fn check(
     tools: &Tools,
     source: &Path,
     result: &Path,
     summary: &Summary,
+    settings: &Settings,
 ) -> anyhow::Result<verify::Verified> {
     let (tools, source) = (tools.clone(), source.to_owned());
-    let (result, settings) = (result.to_owned(), summary.recipe.settings.clone());
+    let (result, settings) = (result.to_owned(), settings.clone());
     let mut verified = blocking(move || {
         verify::verify(
             &tools,
@@ -266,8 +268,15 @@ impl Order {
         if let Some(Ok(id)) = summary.join.as_deref().map(str::parse) {
             jobs.extend(film.queue.get(id).await.ok());
         }
-        let verified = check(&self.tools, &self.source, staging.path(), &summary).await?;
         let settings = &self.request.settings;
+        let verified = check(
+            &self.tools,
+            &self.source,
+            staging.path(),
+            &summary,
+            settings,
+        )
+        .await?;
         let destination = match verify::all_passed(&verified.checks) {
             true => self.destination.clone(),
             false => self.destination.for_failure(&self.source, settings).await?,

@@ -78,7 +78,7 @@ impl Batch<'_> {
             let checks = match self.options.skips_checks {
                 true => Vec::new(),
                 false => {
-                    run::check(&tools, &source, staging.path(), &summary)
+                    run::check(&tools, &source, staging.path(), &summary, &self.settings)
                         .await?
                         .checks
                 }

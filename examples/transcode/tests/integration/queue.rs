@@ -255,6 +255,28 @@ async fn a_second_start_attaches_and_repeats_nothing() {
     assert_ne!(third.jobs[0].id, first.jobs[0].id);
 }
 
+/// Proves that the checks expect the tracks of the request, even if the summary of the run names others.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ffmpeg"]
+async fn the_checks_use_the_settings_of_the_request() {
+    let place = Place::new().await;
+    let [source, output] = ["film.mp4", "out.mp4"].map(|name| place.dir.path().join(name));
+    let task = parse(["--preset", "ultrafast"]).task;
+    let order = run::Order::new(&place.tools, &task, &source, &output)
+        .await
+        .unwrap();
+    let mut silent = order.request.clone();
+    silent.settings.tracks.audio = "none".to_owned();
+    let queue = place.queue.clone().blobs(place.store());
+    let film = start::start(&queue, QUEUE, &source, &silent, &[])
+        .await
+        .unwrap();
+    film.follow(Duration::from_secs(300), |_| {}).await.unwrap();
+    let checks = order.collect(&film, &place.store()).await.unwrap().checks;
+    assert!(!verify::all_passed(&checks), "{checks:#?}");
+    assert!(!output.exists());
+}
+
 /// Proves that each rendition is checked, that a missed target fails and replaces no file, and that the report shows it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ffmpeg"]
