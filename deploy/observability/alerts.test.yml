@@ -427,6 +427,7 @@ tests:
       - { series: 'quorate_scatter_requests_total{job="bad",fanout="f",verdict="complete"}', values: 0+90x60 }
       - { series: 'quorate_scatter_requests_total{job="good",fanout="f",verdict="failed"}', values: 0+1x60 }
       - { series: 'quorate_scatter_requests_total{job="good",fanout="f",verdict="complete"}', values: 0+99x60 }
+      - { series: 'quorate_scatter_requests_total{job="good",fanout="f",verdict="rejected"}', values: 0+50x60 }
     alert_rule_test:
       - alertname: QuorateResponsesIncomplete
         eval_time: 30m

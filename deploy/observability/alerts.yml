@@ -242,7 +242,7 @@ groups:
           description: "Responses fail or lack this shard. Read the logs of its leaves."
       - alert: QuorateResponsesIncomplete
         expr: |
-          sum by (job, fanout) (rate(quorate_scatter_requests_total{verdict!="complete"}[5m]))
+          sum by (job, fanout) (rate(quorate_scatter_requests_total{verdict=~"partial|failed"}[5m]))
           / sum by (job, fanout) (rate(quorate_scatter_requests_total[5m])) > 0.05
         for: 10m
         labels: { severity: warning }

@@ -3,10 +3,14 @@
 use super::Api;
 use crate::application;
 use crate::forward;
-use crate::root::{Answer, ENVELOPE, Envelope, Fanout, RequestSource, ScatterRequest};
+use crate::pool::Reply;
+use crate::root::{Answer, ENVELOPE, Envelope, Fanout, REJECTED, RequestSource, ScatterRequest};
 use axum::extract::{FromRequest as _, Request, State};
 use axum::response::Response;
-use http::header::{ACCEPT, HeaderValue};
+use http::header::{
+    ACCEPT, ALLOW, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue,
+    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
 use http::{HeaderMap, Method, StatusCode};
 use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error};
@@ -52,13 +56,23 @@ async fn query(
     request: Request,
 ) -> Result<Response, Error> {
     let caller = caller(request.extensions());
+    let mut rejection = None;
     let ask = async {
         let fanout = api.root.fanout(&fanout)?;
-        ask(&api, &fanout, RequestSource::Query, String::new(), request).await
-    };
-    caller
-        .authorized("query", Role::Producer, (&fanout).into(), pin!(ask))
+        ask(
+            &api,
+            &fanout,
+            RequestSource::Query,
+            String::new(),
+            request,
+            &mut rejection,
+        )
         .await
+    };
+    let result = caller
+        .authorized("query", Role::Producer, (&fanout).into(), pin!(ask))
+        .await;
+    result.or_else(|error| rejection.as_deref().map(reject).ok_or(error))
 }
 
 /// Handles a path that is not one of the container's own.
@@ -84,10 +98,19 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
             if !is_allowed {
                 return Err(caller.forbid("query", Role::Producer, "the fan-out of this route"));
             }
-            let ask = pin!(ask(&api, &fanout, RequestSource::Route, path, request));
-            caller
-                .audited("query", Role::Producer, fanout.name(), ask)
-                .await
+            let mut rejection = None;
+            let ask = ask(
+                &api,
+                &fanout,
+                RequestSource::Route,
+                path,
+                request,
+                &mut rejection,
+            );
+            let result = caller
+                .audited("query", Role::Producer, fanout.name(), pin!(ask))
+                .await;
+            result.or_else(|error| rejection.as_deref().map(reject).ok_or(error))
         }
         None => {
             let headers = request.headers().clone();
@@ -96,12 +119,14 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
     }
 }
 
+/// Answers a request. If all shards reject it, the error is only for the audit log, and `rejection` has their response.
 async fn ask(
     api: &Api,
     fanout: &Arc<Fanout>,
     source: RequestSource,
     path: String,
     mut request: Request,
+    rejection: &mut Option<Box<Reply>>,
 ) -> Result<Response, Error> {
     let limit = usize::try_from(fanout.spec().limits.body_bytes).unwrap_or(usize::MAX);
     request.extensions_mut().insert(BodyLimit(limit));
@@ -118,8 +143,26 @@ async fn ask(
     request.method = method;
     request.query = uri.query().unwrap_or_default().to_owned();
     request.path = path;
-    let answer = api.root.ask(fanout, request).await?;
+    let rejection = (source == RequestSource::Route || request.nested).then_some(rejection);
+    let answer = api.root.ask_or_reject(fanout, &request, rejection).await?;
     respond(&answer, envelope, explain)
+}
+
+/// Returns the response of a shard that has rejected the request, with the headers that its body and status need.
+fn reject(reply: &Reply) -> Response {
+    let mut response = application::respond(None, reply.body.clone());
+    *response.status_mut() = reply.status;
+    let headers = response.headers_mut();
+    for name in [CONTENT_TYPE, CONTENT_ENCODING, WWW_AUTHENTICATE, ALLOW] {
+        for value in reply.headers.get_all(&name) {
+            headers.append(&name, value.clone());
+        }
+    }
+    headers.insert(REJECTED, HeaderValue::from_static("1"));
+    // Error pages often quote the request, so a browser must not run them with the origin of the root.
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
 }
 
 fn wants_envelope(headers: &HeaderMap) -> bool {

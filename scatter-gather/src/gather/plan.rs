@@ -68,6 +68,9 @@ pub struct Plan {
     pub calls_max: u32,
     /// The maximum number of leaves that nested answers may list.
     pub covered_max: u32,
+    /// Whether a request that can no longer meet its policy continues while all shards may still reject it with the same
+    /// 4xx status other than 429.
+    pub awaits_rejection: bool,
 }
 
 impl Plan {
@@ -91,6 +94,7 @@ impl Plan {
             attempt_timeout: None,
             calls_max: 4_096,
             covered_max: 100_000,
+            awaits_rejection: false,
         }
     }
 

@@ -44,6 +44,8 @@ pub enum Reason {
     OutOfReach,
     /// The elements of the answer are not in the order of the page, so the leaf may have omitted the wrong ones.
     Unordered,
+    /// An inner node keeps fewer elements than the page needs.
+    ShortPage,
 }
 
 impl Reason {
@@ -70,6 +72,7 @@ impl Reason {
             Self::PolicyMet => "policy_met",
             Self::OutOfReach => "out_of_reach",
             Self::Unordered => "unordered",
+            Self::ShortPage => "short_page",
         }
     }
 
@@ -79,6 +82,11 @@ impl Reason {
             429 | 503 => Self::Pushback,
             _ => Self::Status(status),
         }
+    }
+
+    /// Returns whether the leaf has rejected the request itself, with a 4xx status other than 429.
+    pub(crate) const fn is_rejection(self) -> bool {
+        matches!(self, Self::Status(status @ 400..=499) if status != 429)
     }
 
     /// Returns whether another replica may succeed. A 4xx status other than 408 and 429 is caused by the request.
@@ -91,6 +99,7 @@ impl Reason {
             | Self::ContentType
             | Self::Malformed
             | Self::MapVersion
+            | Self::ShortPage
             | Self::Timeout => true,
             Self::Status(status) => status >= 500 || status == 408 || status == 429,
             _ => false,

@@ -59,20 +59,29 @@ pub(super) struct Activity {
 
 impl Activity {
     /// Counts a request. `shard_id` returns the ID of the shard at a position in the report.
-    pub(super) fn count<'a>(&self, outcome: &Outcome, shard_id: impl Fn(usize) -> &'a str) {
+    pub(super) fn count<'a>(
+        &self,
+        outcome: &Outcome,
+        is_rejected: bool,
+        shard_id: impl Fn(usize) -> &'a str,
+    ) {
         let report = &outcome.report;
-        let verdict = match outcome.verdict {
-            Verdict::Complete => 0,
-            Verdict::Partial => 1,
-            Verdict::Failed(_) => 2,
-        };
-        self.verdicts[verdict].fetch_add(1, Ordering::Relaxed);
         self.calls
             .fetch_add(report.calls.sends.into(), Ordering::Relaxed);
         if report.calls.hedges > 0 {
             self.hedges
                 .fetch_add(report.calls.hedges.into(), Ordering::Relaxed);
         }
+        // The mistake of a client says nothing about the shards.
+        if is_rejected {
+            return;
+        }
+        let verdict = match outcome.verdict {
+            Verdict::Complete => 0,
+            Verdict::Partial => 1,
+            Verdict::Failed(_) => 2,
+        };
+        self.verdicts[verdict].fetch_add(1, Ordering::Relaxed);
         let shards = report.shards.iter().enumerate();
         let missing = shards.filter(|(_, it)| {
             it.partial || !matches!(it.outcome, ShardOutcome::Merged | ShardOutcome::Unneeded)

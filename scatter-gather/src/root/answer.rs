@@ -37,6 +37,8 @@ pub struct Answer {
     pub(super) record: RequestRecord,
     /// Whether a parent in a tree receives the answer.
     pub(super) nested: bool,
+    /// See [`Envelope::kept`].
+    pub(super) kept: Option<usize>,
 }
 
 /// The calls of a request, from which the shard reports are made on demand.
@@ -158,6 +160,9 @@ pub struct Envelope {
     pub leaves: Counts,
     /// The leaves in the result.
     pub covered: Vec<Covered>,
+    /// The number of best elements that `top_k` keeps, if the result is sent to a parent in a tree.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<usize>,
     /// The time from the request to the last answer.
     pub elapsed_ms: f64,
     /// All calls, if the request asked for them. A root does not read those of inner nodes.
@@ -255,6 +260,7 @@ impl Answer {
             map: self.report.map.clone(),
             leaves: self.report.leaves,
             covered: self.covered(),
+            kept: self.kept,
             elapsed_ms: ms(self.elapsed),
             explain: explain.then(|| self.explanation()),
         }

@@ -5,8 +5,9 @@
 
 use super::answer::Envelope;
 use super::fanout::Fanout;
+use super::rejection::REJECTED;
 use super::request::{RequestSource, ScatterRequest};
-use crate::definition::{LeafKind, Values};
+use crate::definition::{LeafKind, Paged, Values};
 use crate::forward;
 use crate::gather::{CallKind, Nested, Reason, ReplyCompleteness};
 use crate::merge::ShardAnswer;
@@ -32,9 +33,12 @@ const COMPLETE: HeaderName = HeaderName::from_static("quorate-complete");
 pub(super) struct Outgoing<'a> {
     fanout: &'a Fanout,
     request: &'a ScatterRequest,
+    /// The query string and the body of the request, with the page that the leaves get.
+    query: &'a str,
+    content: &'a Bytes,
     method: Method,
     pub(super) headers: HeaderMap,
-    /// The body. It is empty for methods without a body, such as `GET`.
+    /// The body that is sent. It is empty for methods without a body, such as `GET`.
     body: Bytes,
     /// The remaining milliseconds, the low-priority flag and the headers of the previous call. Calls that are sent together
     /// share these headers.
@@ -46,7 +50,16 @@ pub(super) struct Outgoing<'a> {
 
 impl<'a> Outgoing<'a> {
     /// `via` is the header [`forward::VIA`].
-    pub(super) fn new(fanout: &'a Fanout, request: &'a ScatterRequest, via: HeaderValue) -> Self {
+    pub(super) fn new(
+        fanout: &'a Fanout,
+        request: &'a ScatterRequest,
+        paged: Option<&'a Paged>,
+        via: HeaderValue,
+    ) -> Self {
+        let (query, content) = match paged {
+            Some(paged) => (&paged.query, &paged.body),
+            None => (&request.query, &request.body),
+        };
         let spec = fanout.spec();
         let method = spec.request.method.as_deref();
         let method = method.and_then(forward::named_method);
@@ -55,18 +68,29 @@ impl<'a> Outgoing<'a> {
         let drops_body = !has_content && !request.body.is_empty() && spec.request.body.is_none();
         let mut headers = headers(fanout, request, drops_body);
         headers.insert(forward::VIA, via);
+        if paged.is_some() && *content != request.body {
+            for digest in DIGESTS {
+                headers.remove(*digest);
+            }
+            if has_content && request.body.is_empty() {
+                let json = HeaderValue::from_static("application/json");
+                headers.entry(CONTENT_TYPE).or_insert(json);
+            }
+        }
         if has_content && spec.request.body.is_none() {
             // Otherwise, hyper would format the length and grow the header map for each call.
-            headers.insert(CONTENT_LENGTH, request.body.len().into());
+            headers.insert(CONTENT_LENGTH, content.len().into());
         }
         let limit = spec.limits.reply_bytes;
         Self {
             fanout,
             request,
+            query,
+            content,
             method,
             headers,
             body: if has_content {
-                request.body.clone()
+                content.clone()
             } else {
                 Bytes::new()
             },
@@ -112,9 +136,10 @@ impl<'a> Outgoing<'a> {
         }
         let template = &self.fanout.request;
         let by_name = request.source == RequestSource::Query;
-        if template.is_plain() && by_name && request.path.is_empty() && request.query.is_empty() {
+        if template.is_plain() && by_name && request.path.is_empty() && self.query.is_empty() {
             return Ok(call);
         }
+        let routes_to_node = !by_name && spec.leaves == LeafKind::Nodes;
         let spec = &spec.shards[shard];
         let (from, to) = spec
             .range
@@ -124,8 +149,8 @@ impl<'a> Outgoing<'a> {
             shard: &spec.id,
             from,
             to,
-            body: &request.body,
-            query: &request.query,
+            body: self.content,
+            query: self.query,
         };
         for (name, value) in template.headers(&values) {
             Arc::make_mut(&mut call.headers).insert(name, value);
@@ -133,7 +158,11 @@ impl<'a> Outgoing<'a> {
         let base = target.url().base();
         let path = match &template.path {
             Some(template) => format!("{base}{}", template.path(&values)),
-            None => with_query(&format!("{base}{}", request.path), &request.query),
+            None if routes_to_node && is_query_path(base) => {
+                call.method = Method::POST;
+                with_query(base, self.query)
+            }
+            None => with_query(&format!("{base}{}", request.path), self.query),
         };
         call.path = path
             .parse()
@@ -172,6 +201,9 @@ impl<'a> Outgoing<'a> {
         headers
     }
 }
+
+/// Headers that are wrong for a rewritten body.
+const DIGESTS: &[&str] = &["content-digest", "content-md5", "digest", "repr-digest"];
 
 /// Headers with which some services let a client override the method or the path. They are not forwarded, because a client
 /// could use them to bypass the routes of the fan-out.
@@ -232,6 +264,14 @@ fn headers(fanout: &Fanout, request: &ScatterRequest, drops_body: bool) -> Heade
     headers
 }
 
+/// Whether a path ends with `/v1/fanouts/NAME/query`.
+fn is_query_path(path: &str) -> bool {
+    let named = path
+        .strip_suffix("/query")
+        .and_then(|rest| rest.rsplit_once('/'));
+    named.is_some_and(|(before, _)| before.ends_with("/v1/fanouts"))
+}
+
 fn with_query(path: &str, query: &str) -> String {
     let path = if path.is_empty() { "/" } else { path };
     if query.is_empty() {
@@ -245,23 +285,18 @@ fn escape_key(key: &str) -> String {
     utf8_percent_encode(key, NON_ALPHANUMERIC).to_string()
 }
 
-/// Reads a response. Returns the completeness that the leaf reports, and the answer to merge.
+/// Reads a response. Returns the completeness that the leaf reports, and the answer to merge. An inner node must keep
+/// `kept_min` elements, if that is set.
 pub(super) fn read(
     fanout: &Fanout,
     shard: usize,
     reply: &Reply,
+    kept_min: Option<usize>,
 ) -> Result<(ReplyCompleteness, ShardAnswer), CallError> {
     let status = reply.status.as_u16();
     if !reply.status.is_success() {
-        let reason = Reason::of_status(status);
-        let advice = match status {
-            300..=399 => "; redirects are not followed: use the URL that it leads to",
-            404 | 405 => "; request.path and request.method set what the leaves receive",
-            429 | 503 => "; it is overloaded",
-            _ => "",
-        };
-        let detail = format!("the leaf returned {status}{advice}");
-        return Err(CallError::new(reason, detail));
+        let detail = describe_status(fanout.spec().leaves, reply);
+        return Err(CallError::new(Reason::of_status(status), detail));
     }
     reply.check_coding()?;
     let content_type = reply.headers.get(CONTENT_TYPE);
@@ -275,7 +310,7 @@ pub(super) fn read(
         nested: false,
     };
     if fanout.spec().leaves == LeafKind::Nodes {
-        return nested(answer);
+        return nested(answer, kept_min);
     }
     let partial = reply.headers.get(COMPLETE);
     let partial = partial.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"false"))
@@ -288,11 +323,55 @@ pub(super) fn read(
     Ok((completeness, answer))
 }
 
-fn nested(answer: ShardAnswer) -> Result<(ReplyCompleteness, ShardAnswer), CallError> {
+/// Describes a response whose status is not a success.
+fn describe_status(leaves: LeafKind, reply: &Reply) -> String {
+    /// The number of characters of a node's error that a report includes.
+    const TEXT_MAX: usize = 200;
+
+    #[derive(serde::Deserialize)]
+    struct Problem {
+        detail: String,
+    }
+
+    let status = reply.status.as_u16();
+    if leaves == LeafKind::Grpc {
+        // The pool has written the gRPC status and its message into the body.
+        return String::from_utf8_lossy(&reply.body).into_owned();
+    }
+    if leaves == LeafKind::Nodes && Reason::of_status(status).is_rejection() {
+        if reply.headers.contains_key(REJECTED) {
+            return format!("the leaves of the node returned {status}");
+        }
+        if let Ok(problem) = serde_json::from_slice::<Problem>(&reply.body) {
+            let detail: String = problem.detail.chars().take(TEXT_MAX).collect();
+            return format!("the node returned {status}: {detail}");
+        }
+    }
+    let advice = match status {
+        300..=399 => "; redirects are not followed: use the URL that it leads to",
+        404 | 405 => "; request.path and request.method set what the leaves receive",
+        429 | 503 => "; it is overloaded",
+        _ => "",
+    };
+    format!("the leaf returned {status}{advice}")
+}
+
+fn nested(
+    answer: ShardAnswer,
+    kept_min: Option<usize>,
+) -> Result<(ReplyCompleteness, ShardAnswer), CallError> {
     let malformed = |detail: String| CallError::new(Reason::Malformed, detail);
     let text = std::str::from_utf8(&answer.body).map_err(|error| malformed(error.to_string()))?;
     let envelope: Envelope = serde_json::from_str(text)
         .map_err(|error| malformed(format!("the node did not send an envelope: {error}")))?;
+    if let Some(needed) = kept_min
+        && envelope.kept.is_none_or(|kept| kept < needed)
+    {
+        let detail = format!(
+            "the node does not keep the {needed} elements that the page needs: give the node the same page and merger"
+        );
+        return Err(CallError::new(Reason::ShortPage, detail));
+    }
     let body = match (&envelope.result, &envelope.result_base64) {
         (Some(result), None) => Bytes::copy_from_slice(result.get().as_bytes()),
         (None, Some(text)) => STANDARD

@@ -7,6 +7,7 @@ pub(super) struct FanoutMetrics {
     complete: Counter,
     partial: Counter,
     failed: Counter,
+    rejected: Counter,
     seconds: Histogram,
     calls: [Counter; 6],
     shards: [Counter; 5],
@@ -22,6 +23,7 @@ impl FanoutMetrics {
             complete: requests("complete"),
             partial: requests("partial"),
             failed: requests("failed"),
+            rejected: requests("rejected"),
             seconds: metrics::histogram!("quorate_scatter_request_seconds", "fanout" => name.clone()),
             calls: [
                 CallKind::Primary.as_str(),
@@ -43,10 +45,12 @@ impl FanoutMetrics {
         }
     }
 
-    pub(super) fn count(&self, outcome: &Outcome) {
+    /// Counts a request. The shards of a rejected one have not failed, so they are left out.
+    pub(super) fn count(&self, outcome: &Outcome, is_rejected: bool) {
         match outcome.verdict {
             Verdict::Complete => self.complete.increment(1),
             Verdict::Partial => self.partial.increment(1),
+            Verdict::Failed(_) if is_rejected => self.rejected.increment(1),
             Verdict::Failed(_) => self.failed.increment(1),
         }
         self.seconds.record(outcome.elapsed.as_secs_f64());
@@ -68,7 +72,8 @@ impl FanoutMetrics {
             counts.unneeded,
         ];
         let calls = self.calls.iter().zip(calls.map(u64::from));
-        for (counter, number) in calls.chain(self.shards.iter().zip(shards)) {
+        let shards = self.shards.iter().zip(shards).filter(|_| !is_rejected);
+        for (counter, number) in calls.chain(shards) {
             if number > 0 {
                 counter.increment(number);
             }

@@ -9,6 +9,7 @@ mod answer;
 mod fanout;
 mod leaf;
 mod metrics;
+mod rejection;
 mod request;
 mod run;
 mod spans;
@@ -17,6 +18,8 @@ pub use activity::{ActivityView, IncompleteRequest};
 pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};
 pub use fanout::{Fanout, ShardView, TargetsView};
 pub use leaf::ENVELOPE;
+#[cfg(feature = "server")]
+pub(crate) use rejection::REJECTED;
 pub use request::ScatterRequest;
 #[cfg(feature = "server")]
 pub(crate) use request::{RequestSource, deadline};

@@ -1,7 +1,7 @@
 //! A request to a fan-out.
 
 use super::fanout::Fanout;
-use crate::definition::TIMEOUT_MS_MAX;
+use crate::definition::{Paged, TIMEOUT_MS_MAX};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
@@ -156,6 +156,18 @@ impl ScatterRequest {
             #[cfg(feature = "server")]
             RequestSource::Route => self.method.is_safe(),
         })
+    }
+
+    /// Returns the page and the request for the leaves, if the definition has `page`.
+    pub(super) fn paged(&self, fanout: &Fanout) -> Result<Option<Paged>, Error> {
+        let paged = fanout.spec().paged(&self.method, &self.query, &self.body)?;
+        // A parent with `page` always asks for the first page.
+        if self.nested && paged.as_ref().is_some_and(|paged| paged.page.offset > 0) {
+            return Err(Error::invalid(
+                "page: only the top of a tree can skip elements: give the parent the same page and merger",
+            ));
+        }
+        Ok(paged)
     }
 
     /// Returns the positions of the called shards, in the order of the map.

@@ -4,16 +4,18 @@ use super::Root;
 use super::answer::{Answer, CallRecord, RequestRecord};
 use super::fanout::{Fanout, ReplicaMap};
 use super::leaf::{self, Outgoing};
+use super::rejection::Rejection;
 use super::request::ScatterRequest;
 use super::spans::Spans;
 use crate::clock::monotonic;
+use crate::definition::Paged;
 use crate::drive::{CallHandler, drive};
 use crate::forward;
 use crate::gather::{
     AttemptId, CallKind, GatherHandler, Input, LeafCall, Plan, Reason, Replica, ReplicaChoice,
     ReplicaSet, ShardIndex, ShardReport, Verdict,
 };
-use crate::merge::{MergeAccumulator, ShardAnswer};
+use crate::merge::{MergeAccumulator, MergeRequest, Page, ShardAnswer};
 use crate::pool::{CallError, Reply, Target, Tie};
 use http::HeaderValue;
 use quorate_core::error::{Error, Kind};
@@ -38,11 +40,23 @@ impl Root {
         fanout: &Arc<Fanout>,
         request: ScatterRequest,
     ) -> Result<Answer, Error> {
+        self.ask_or_reject(fanout, &request, None).await
+    }
+
+    /// Answers a request like [`Self::ask`]. If `rejection` is given and all shards reject the request with the same status, it
+    /// receives the response of the first shard, and the error is `invalid_argument`.
+    pub(crate) async fn ask_or_reject(
+        &self,
+        fanout: &Arc<Fanout>,
+        request: &ScatterRequest,
+        rejection: Option<&mut Option<Box<Reply>>>,
+    ) -> Result<Answer, Error> {
         let started = monotonic();
         let via = forward::next_via(&request.headers, &fanout.hop_id)?;
         if request.body.len() as u64 > fanout.spec().limits.body_bytes {
             return Err(fanout.body_too_large());
         }
+        let paged = request.paged(fanout)?;
         let shards = request.shards(fanout)?;
         let timeout = request.effective_timeout(fanout)?;
         let calls = usize::try_from(fanout.spec().limits.calls).unwrap_or(usize::MAX);
@@ -52,16 +66,35 @@ impl Root {
             let _ = tokio::time::timeout(timeout / 2, fanout.resolved()).await;
         }
         let replicas = fanout.replicas();
-        let plan = plan(fanout, &request, &shards, &replicas, started, timeout);
+        let mut plan = plan(fanout, request, &shards, &replicas, started, timeout);
         let (deadline, idempotent) = (plan.deadline, plan.idempotent);
-        let mut run = Run::new(fanout, &request, via, shards, &replicas, started);
+        let mut run = Run::new(
+            fanout,
+            request,
+            paged.as_ref(),
+            via,
+            shards,
+            &replicas,
+            started,
+        );
+        if rejection.is_some() {
+            plan.awaits_rejection = true;
+            run.rejection = Rejection::Possible(None);
+        }
         run.notices = (plan.tied && idempotent).then(mpsc::unbounded_channel);
         let outcome = drive(plan, fanout.budgets(), &mut run, Run::send).await;
         drop(permit);
         run.spans.end_calls(&run.record, &outcome.verdict);
-        fanout.metrics().count(&outcome);
+        let rejected = run.rejection.finish(&outcome.report);
+        fanout.metrics().count(&outcome, rejected.is_some());
         let shard_id = |at: usize| &**fanout.shard_id(run.record.shards[at]);
-        fanout.activity.count(&outcome, shard_id);
+        fanout
+            .activity
+            .count(&outcome, rejected.is_some(), shard_id);
+        if let (Some(rejection), Some(reply)) = (rejection, rejected) {
+            *rejection = Some(reply);
+            return Err(Error::invalid("all shards have rejected the request"));
+        }
         let report = outcome.report;
         let merged = match outcome.verdict {
             Verdict::Failed(failure) => Err(run.record.error(failure, &report)),
@@ -82,6 +115,7 @@ impl Root {
             false => error,
         })?;
         let complete = outcome.verdict == Verdict::Complete;
+        let page = paged.as_ref().map(|paged| &paged.page);
         Ok(Answer {
             merged,
             complete,
@@ -94,6 +128,10 @@ impl Root {
             elapsed: outcome.elapsed,
             record: run.record,
             nested: request.nested,
+            kept: match request.nested {
+                true => fanout.spec().merge.kept(page),
+                false => None,
+            },
         })
     }
 }
@@ -135,6 +173,9 @@ struct Run<'a> {
     merger: Box<dyn MergeAccumulator>,
     /// The last successful answer, with the memory that it holds, until the engine merges it.
     answer: Option<(ShardAnswer, Reply)>,
+    /// The number of elements that inner nodes must keep for the page.
+    kept_min: Option<usize>,
+    rejection: Rejection,
     /// The notices of gates, if calls are tied. Each call has at most two.
     notices: Option<(mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<Input>)>,
     record: RequestRecord,
@@ -145,19 +186,33 @@ impl<'a> Run<'a> {
     fn new(
         fanout: &'a Arc<Fanout>,
         request: &'a ScatterRequest,
+        paged: Option<&'a Paged>,
         via: HeaderValue,
         shards: Vec<usize>,
         replicas: &'a Arc<ReplicaMap>,
         started: MonoInstant,
     ) -> Self {
         let merge_bytes = usize::try_from(fanout.spec().limits.merge_bytes).unwrap_or(usize::MAX);
-        let mut outgoing = Outgoing::new(fanout, request, via);
+        let mut outgoing = Outgoing::new(fanout, request, paged, via);
+        let page = paged.map(|paged| &paged.page);
+        let original = MergeRequest {
+            method: &request.method,
+            path: &request.path,
+            query: &request.query,
+            headers: &request.headers,
+            body: &request.body,
+            page,
+        };
+        // Only `top_k` reports what it keeps. Other mergers cut the page themselves.
+        let cut_by_top_k = page.filter(|_| fanout.spec().merge.kept(page).is_some());
         Self {
             spans: Spans::start(fanout, shards.len(), &mut outgoing.headers),
             outgoing,
             replicas,
-            merger: fanout.merger().init(merge_bytes),
+            merger: fanout.merger().init_for(merge_bytes, &original),
             answer: None,
+            kept_min: cut_by_top_k.map(Page::end),
+            rejection: Rejection::RuledOut,
             notices: None,
             record: RequestRecord {
                 fanout: Arc::clone(fanout),
@@ -229,6 +284,7 @@ impl GatherHandler for Run<'_> {
         let target = self.target(shard, self.record.calls[attempt.index()].replica);
         let Err(rejected) = self.merger.push(answer) else {
             target.record_merged_answer();
+            self.rejection = Rejection::RuledOut;
             self.record.calls[attempt.index()].outcome = "merged";
             return Ok(());
         };
@@ -262,30 +318,28 @@ impl CallHandler for Run<'_> {
         call.took = Some(now.saturating_duration_since(call.sent));
         call.outcome = "answered";
         let (shard, replica) = (call.shard, call.replica);
-        let read = reply.and_then(|reply| {
-            let position = self.record.map_position(shard);
-            let read = leaf::read(&self.record.fanout, position, &reply);
-            // `Target::call` has already recorded responses with an error status.
-            if read.is_err() && reply.status.is_success() {
-                self.target(shard, replica).record_invalid_answer();
-            }
-            let (completeness, answer) = read?;
-            self.answer = Some((answer, reply));
-            Ok(completeness)
-        });
-        match read {
-            Ok(completeness) => Input::Reply {
-                attempt,
-                completeness,
-            },
-            Err(error) => {
-                self.record.failed(attempt, error.reason, error.detail);
-                Input::Failed {
-                    attempt,
-                    reason: error.reason,
+        let (fanout, position) = (&self.record.fanout, self.record.map_position(shard));
+        let (error, reply) = match reply {
+            Ok(reply) => match leaf::read(fanout, position, &reply, self.kept_min) {
+                Ok((completeness, answer)) => {
+                    self.answer = Some((answer, reply));
+                    return Input::Reply {
+                        attempt,
+                        completeness,
+                    };
                 }
-            }
+                Err(error) => (error, Some(reply)),
+            },
+            Err(error) => (error, None),
+        };
+        let reason = error.reason;
+        // `Target::call` has already recorded responses with an error status. A short page is a fault of the definitions.
+        if reason != Reason::ShortPage && reply.as_ref().is_some_and(|it| it.status.is_success()) {
+            self.target(shard, replica).record_invalid_answer();
         }
+        self.rejection.call_failed(fanout, shard, reason, reply);
+        self.record.failed(attempt, reason, error.detail);
+        Input::Failed { attempt, reason }
     }
 
     fn cancelled(&mut self, now: MonoInstant, attempt: AttemptId) {
@@ -330,7 +384,15 @@ mod tests {
         let replicas = fanout.replicas();
         let target = Arc::clone(&replicas.shards[0].targets()[0]);
         let via = HeaderValue::from_static("");
-        let mut run = Run::new(&fanout, &request, via, vec![0], &replicas, monotonic());
+        let mut run = Run::new(
+            &fanout,
+            &request,
+            None,
+            via,
+            vec![0],
+            &replicas,
+            monotonic(),
+        );
         let sent = run.send(LeafCall {
             attempt: AttemptId(0),
             shard: ShardIndex(0),

@@ -1,7 +1,7 @@
 //! A tree of three levels over sockets. The root reports a failure at any level, and only its leaves are missing.
 
 use crate::container::scatter::over;
-use crate::container::support::{Container, Leaf, Manner, answer, json, ok};
+use crate::container::support::{Container, Leaf, Manner, answer, json, ok, request};
 use serde_json::{Value, json as value};
 use std::sync::Arc;
 
@@ -169,4 +169,56 @@ async fn an_overlap_is_the_outcome_of_its_call() {
     let rejected = rejected.unwrap();
     assert_eq!(rejected["outcome"], "overlap", "{account}");
     assert!(rejected["detail"].is_string(), "{account}");
+}
+
+/// Proves that a route reaches a node by the name of its fan-out, and by the same route.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_route_leads_through_a_tree() {
+    let (root, node) = (Container::root().await, Container::root().await);
+    let leaf = Leaf::start(Manner::Echo).await;
+    let mut definition = over(&[&leaf], &value!("concat"));
+    definition["routes"] = value!([{"path": "/search"}]);
+    node.define("node", &definition).await;
+    definition["leaves"] = value!("nodes");
+    for (base, method, line, body) in [
+        ("/v1/fanouts/node/query", "GET", "POST /?q=1 ", ""),
+        ("/v1/fanouts/node/query", "PUT", "POST /?q=1 ", "{}"),
+        ("", "GET", "GET /search?q=1 ", ""),
+        ("", "PUT", "PUT /search?q=1 ", "{}"),
+    ] {
+        definition["shards"][0]["replicas"] = value!([node.url(base)]);
+        root.define("top", &definition).await;
+        let response = request(root.address, method, "/search?q=1", &[], "{}").await;
+        let seen = response.text();
+        assert!(seen.starts_with(line), "{seen}");
+        assert_eq!(seen.split_once("\r\n\r\n").unwrap().1, body);
+    }
+}
+
+/// Proves that a tree refuses a page which one of its levels would cut wrongly, and that the node stays healthy.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_levels_need_the_page() {
+    let root = Container::root().await;
+    let leaf = Leaf::start(json(&value!({"hits": [{"n": 3}, {"n": 2}, {"n": 1}]}))).await;
+    let merge = value!({"top_k": {"pointer": "/hits", "score": "/n", "order": "desc", "k": 2}});
+    let plain = over(&[&leaf], &merge);
+    let mut paged = plain.clone();
+    paged["page"] = value!({"limit": {"query": "limit"}, "offset": {"query": "offset"}});
+    for (top, node, status, text) in [
+        (&paged, &paged, 200, r#"{"hits":[{"n":1}]}"#),
+        (&paged, &plain, 502, "give the node the same page"),
+        (&plain, &paged, 502, "give the parent the same page"),
+    ] {
+        let mut top = top.clone();
+        top["leaves"] = value!("nodes");
+        top["routes"] = value!([{"path": "/search"}]);
+        top["shards"][0]["replicas"] = value!([root.url("/v1/fanouts/node/query")]);
+        root.define("node", node).await;
+        root.define("top", &top).await;
+        let response = root.get("/search?offset=2&limit=1").await;
+        assert_eq!(response.status, status, "{}", response.text());
+        assert!(response.text().contains(text), "{}", response.text());
+        let targets = root.get("/v1/fanouts/top/targets").await.json();
+        assert_eq!(targets["shards"][0]["replicas"][0]["failures_in_a_row"], 0);
+    }
 }

@@ -35,6 +35,8 @@ impl Gather {
             self.tally.merged_partial += u32::from(record.report.partial);
             self.tally.required_missing -= u32::from(plan.required);
         } else {
+            let is_common = self.tally.lost == 0 || self.tally.common_reason == reason;
+            self.tally.common_reason = reason.filter(|_| is_common);
             self.tally.lost += 1;
             self.tally.lost_weight += weight;
             self.tally.required_lost += u32::from(plan.required);
@@ -45,11 +47,23 @@ impl Gather {
     pub(super) fn end_if_decided(&mut self, step: &mut Step<'_>) {
         let t = &self.tally;
         if self.finished {
-        } else if t.merged + t.lost == t.shards || !self.minimum_reachable() {
+        } else if t.merged + t.lost == t.shards
+            || !(self.minimum_reachable() || self.awaits_rejection())
+        {
             self.finish(step, Reason::OutOfReach);
         } else if self.minimum_met() && self.may_stop(step.now) {
             self.finish(step, Reason::PolicyMet);
         }
+    }
+
+    /// Returns whether the request continues, even without a chance of an answer, because all shards may reject it alike.
+    fn awaits_rejection(&self) -> bool {
+        let t = &self.tally;
+        self.plan.awaits_rejection
+            && t.merged == 0
+            && t.common_reason.is_some_and(Reason::is_rejection)
+            // A better error does not justify the side effects of more calls.
+            && (self.plan.idempotent || t.idle == 0)
     }
 
     /// Returns whether this number of shards with this weight is sufficient for an answer.
@@ -109,6 +123,8 @@ impl Gather {
     /// Ends the request. `reason` applies to the shards without an outcome.
     pub(super) fn finish(&mut self, step: &mut Step<'_>, reason: Reason) {
         self.finished = true;
+        // More time would not have helped a request that only waited for a rejection.
+        let had_failed = self.awaits_rejection() && !self.minimum_reachable();
         for shard in 0..self.tally.shards {
             let outcome = match (reason, self.shards[shard as usize].state) {
                 (_, ShardState::Final) => continue,
@@ -122,7 +138,7 @@ impl Gather {
         let whole = self.tally.merged == self.tally.shards && self.tally.merged_partial == 0;
         let verdict = if !self.minimum_met() {
             Verdict::Failed(match reason {
-                Reason::Deadline => Failure::DeadlineExceeded,
+                Reason::Deadline if !had_failed => Failure::DeadlineExceeded,
                 _ => Failure::InsufficientShards,
             })
         } else if whole || planted::is_active(Bug::HoleIsComplete) {

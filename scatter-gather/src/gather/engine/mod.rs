@@ -66,6 +66,8 @@ struct Tally {
     /// Shards with an outcome other than merged.
     lost: u32,
     lost_weight: u64,
+    /// The reason of the lost shards, if they all have the same one.
+    common_reason: Option<Reason>,
     /// Required shards that are not merged yet.
     required_missing: u32,
     /// Required shards that can no longer be merged.

@@ -1,6 +1,6 @@
 //! Random requests in virtual time.
 
-use super::scenario::scenario;
+use super::scenario::{mostly_rejected, scenario};
 use super::world::run;
 use proptest::prelude::*;
 
@@ -19,6 +19,12 @@ proptest! {
     /// are respected.
     #[test]
     fn promises_hold_in_any_order_of_events(scenario in scenario()) {
+        prop_assert_eq!(run(&scenario), Ok(()));
+    }
+
+    /// Proves that the same holds while a request waits for all shards to reject it, and that it waits no longer.
+    #[test]
+    fn promises_hold_if_shards_reject_the_request(scenario in mostly_rejected()) {
         prop_assert_eq!(run(&scenario), Ok(()));
     }
 }

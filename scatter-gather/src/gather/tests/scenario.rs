@@ -184,12 +184,26 @@ pub(crate) fn scenario() -> impl Strategy<Value = Scenario> {
                 vec(act(), 1..40),
                 option::weighted(0.1, 0..60_000_u64),
                 prop_oneof![2 => Just(0_u64), 1 => 0..2_000_u64],
+                any::<bool>(),
             )
         })
         .prop_map(
-            |(plan, burst, ratio, late_after_us, p50_us, script, cancel_us, timer_lag_us)| {
+            |(
+                plan,
+                burst,
+                ratio,
+                late_after_us,
+                p50_us,
+                script,
+                cancel_us,
+                timer_lag_us,
+                awaits_rejection,
+            )| {
                 Scenario {
-                    plan,
+                    plan: Plan {
+                        awaits_rejection,
+                        ..plan
+                    },
                     burst,
                     ratio,
                     late_after_us,
@@ -200,6 +214,23 @@ pub(crate) fn scenario() -> impl Strategy<Value = Scenario> {
                 }
             },
         )
+}
+
+/// Returns requests whose calls are mostly rejected with the same status, which is rare in [`scenario`].
+pub(super) fn mostly_rejected() -> impl Strategy<Value = Scenario> {
+    let status = prop::sample::select(vec![400_u16, 404, 408]);
+    let rejects = vec(prop::bool::weighted(0.9), 40);
+    (scenario(), status, rejects).prop_map(|(mut scenario, status, rejects)| {
+        for shard in Arc::make_mut(&mut scenario.plan.shards) {
+            shard.replicas = shard.replicas.max(1);
+        }
+        for (act, rejects) in scenario.script.iter_mut().zip(rejects) {
+            if rejects {
+                act.end = End::Failed(Reason::Status(status));
+            }
+        }
+        scenario
+    })
 }
 
 /// The start time of random requests.

@@ -1,5 +1,6 @@
 //! Calls to a leaf as `quorate.scatter.v1.Leaf/Answer`.
 
+use super::status::is_grpc;
 use super::{append_frame, joined, messages};
 use crate::forward;
 use crate::gather::Reason;
@@ -51,9 +52,23 @@ pub(in crate::pool) fn call(call: &Call, shard: &ShardInfo) -> Call {
     }
 }
 
-/// Reads the answer.
+/// Reads the answer. A rejection becomes a response with the equivalent HTTP status, whose body is the description.
 pub(in crate::pool) fn answer(reply: Reply, reply_bytes: u64) -> Result<Reply, CallError> {
-    let parts: Vec<pb::LeafPart> = messages(&reply)?;
+    let parts: Vec<pb::LeafPart> = match messages(&reply) {
+        Err(CallError {
+            reason: Reason::Status(status @ 400..=499),
+            detail,
+        }) if is_grpc(&reply) => {
+            let text = HeaderValue::from_static("text/plain; charset=utf-8");
+            return Ok(Reply {
+                status: StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
+                headers: HeaderMap::from_iter([(CONTENT_TYPE, text)]),
+                body: detail.into(),
+                ..reply
+            });
+        }
+        parts => parts?,
+    };
     let Some(first) = parts.first() else {
         return Err(CallError::new(Reason::Malformed, "the answer has no part"));
     };

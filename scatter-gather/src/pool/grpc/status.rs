@@ -9,10 +9,15 @@ use percent_encoding::percent_decode_str;
 /// The number of characters of `grpc-message` that an error includes.
 const TEXT_MAX: usize = 200;
 
+/// Whether a response has the content type of gRPC.
+pub(super) fn is_grpc(reply: &Reply) -> bool {
+    let content_type = reply.headers.get(CONTENT_TYPE);
+    content_type.is_some_and(|given| given.as_bytes().starts_with(b"application/grpc"))
+}
+
 /// Rejects a response that is not gRPC, was truncated, or is not OK.
 pub(super) fn check(reply: &Reply) -> Result<(), CallError> {
-    let content_type = reply.headers.get(CONTENT_TYPE);
-    if !content_type.is_some_and(|given| given.as_bytes().starts_with(b"application/grpc")) {
+    if !is_grpc(reply) {
         let status = reply.status.as_u16();
         let reason = match reply.status.is_success() {
             true => Reason::ContentType,

@@ -27,6 +27,7 @@ macro_rules! must {
 }
 
 mod outcome;
+mod rejections;
 mod sends;
 mod ties;
 

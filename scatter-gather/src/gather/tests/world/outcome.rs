@@ -116,37 +116,39 @@ impl World<'_> {
             !self.merged.is_empty() || matches!(outcome.verdict, Verdict::Failed(_)),
             "an answer without merged shards"
         );
+        self.judge_rejection(outcome)?;
         self.judge_policy(plan, outcome)
     }
 
     fn judge_policy(&self, plan: &Plan, outcome: &Outcome) -> Check {
-        let enough = self.enough(plan);
+        let enough = enough(plan, |shard| self.merged.contains_key(&shard));
         match outcome.verdict {
             Verdict::Complete | Verdict::Partial => must!(enough, "the policy is not met"),
             Verdict::Failed(_) => must!(!enough, "an error although the policy is met"),
         }
         Ok(())
     }
+}
 
-    fn enough(&self, plan: &Plan) -> bool {
-        let shards = plan.shards.iter().zip(0_u32..);
-        let has = |i: &u32| self.merged.contains_key(i);
-        let weight = |all: bool| -> u64 {
-            let counted = shards.clone().filter(|(_, i)| all || has(i));
-            counted.map(|(s, _)| u64::from(s.weight)).sum()
-        };
-        let required = shards.clone().all(|(s, i)| !s.required || has(&i));
-        let (merged, policy) = (self.merged.len(), plan.policy);
-        let floor = if policy == crate::gather::Policy::ALL {
-            plan.shards.len()
-        } else if let Some(quorum) = policy.quorum {
-            quorum as usize
-        } else if policy.coverage.is_none() && !policy.until_deadline {
-            policy.first.map_or(1, |first| first as usize)
-        } else {
-            1
-        };
-        let min = policy.coverage.unwrap_or_default();
-        required && merged >= floor && weight(false) >= min.part_up(weight(true))
-    }
+/// Returns whether the shards for which `has` is true meet the policy.
+pub(super) fn enough(plan: &Plan, has: impl Fn(u32) -> bool) -> bool {
+    let shards = plan.shards.iter().zip(0_u32..);
+    let weight = |all: bool| -> u64 {
+        let counted = shards.clone().filter(|(_, i)| all || has(*i));
+        counted.map(|(s, _)| u64::from(s.weight)).sum()
+    };
+    let required = shards.clone().all(|(s, i)| !s.required || has(i));
+    let merged = shards.clone().filter(|(_, i)| has(*i)).count();
+    let policy = plan.policy;
+    let floor = if policy == crate::gather::Policy::ALL {
+        plan.shards.len()
+    } else if let Some(quorum) = policy.quorum {
+        quorum as usize
+    } else if policy.coverage.is_none() && !policy.until_deadline {
+        policy.first.map_or(1, |first| first as usize)
+    } else {
+        1
+    };
+    let min = policy.coverage.unwrap_or_default();
+    required && merged >= floor && weight(false) >= min.part_up(weight(true))
 }
