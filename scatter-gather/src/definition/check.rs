@@ -203,6 +203,16 @@ impl FanoutSpec {
         if options.headers.len() > HEADERS_MAX {
             return reject(&field, format!("name at most {HEADERS_MAX}"));
         }
+        let is_metadata = |name: &String| {
+            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+            name.bytes().all(is_plain) && !name.to_ascii_lowercase().ends_with("-bin")
+        };
+        if matches!(self.merge, MergeSpec::Grpc(_)) && !options.headers.iter().all(is_metadata) {
+            return reject(
+                &field,
+                "gRPC needs names of letters, digits and - _ . that do not end with -bin",
+            );
+        }
         check_header_names(&field, &options.headers)
     }
 

@@ -23,7 +23,9 @@ pub use check::{ATTEMPTS_MAX, SHARDS_MAX, TIMEOUT_MS_MAX};
 pub use keys::rendezvous;
 pub(crate) use keys::{KeyError, Keys};
 pub(crate) use page::Paged;
-pub use page::{CountParameter, PageCount, PageSpec, RefusedParameter, SortParameter};
+pub use page::{
+    ConstantParameter, CountParameter, PageCount, PageSpec, RefusedParameter, SortParameter,
+};
 pub use policy::{PolicyOptions, PolicySpec};
 #[cfg(feature = "kubernetes")]
 pub(crate) use replica_source::EndpointName;

@@ -37,7 +37,12 @@ impl Builtin {
     fn state(&self, merge_bytes: usize, page: Option<&Page>) -> Box<dyn MergeAccumulator> {
         let fold = self.spec.fold(page);
         let fold = fold.expect("a Builtin is created only from a specification that has a fold");
-        Box::new(Limited { fold, merge_bytes })
+        let dropped = page.map(|page| page.dropped.clone()).unwrap_or_default();
+        Box::new(Limited {
+            fold,
+            merge_bytes,
+            dropped,
+        })
     }
 }
 

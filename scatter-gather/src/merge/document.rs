@@ -33,6 +33,7 @@ impl Document {
     fn read(&self, answer: &ShardAnswer) -> Result<Frame, RejectedAnswer> {
         let mut omitted = self.fold.result_pointers();
         let keeps_others = self.others == Role::Kept;
+        omitted.extend(self.page.pages.iter().map(|pages| &pages.pointer));
         omitted.extend(self.page.dropped.iter().filter(|_| keeps_others));
         let echoes = self
             .page

@@ -3,7 +3,7 @@
 //! [`Fold::stage`] reads an answer without changing the state, and returns a change that cannot fail. A rejected answer
 //! therefore has no effect, and several mergers can accept the same answer together or not at all.
 
-use super::{MergeAccumulator, MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer};
+use super::{MergeAccumulator, MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, edit};
 use futures::future::BoxFuture;
 use quorate_core::error::Error;
 use std::time::Duration;
@@ -56,10 +56,12 @@ impl<'a> Staged<'a> {
     }
 }
 
-/// A merger with a memory limit.
+/// A merger with a memory limit, and with the last step of its result.
 pub(super) struct Limited {
     pub(super) fold: Box<dyn Fold>,
     pub(super) merge_bytes: usize,
+    /// The members that the result loses. An inner node keeps them, because its parent may order by them.
+    pub(super) dropped: Vec<Pointer>,
 }
 
 impl MergeAccumulator for Limited {
@@ -77,6 +79,15 @@ impl MergeAccumulator for Limited {
     }
 
     fn finish(self: Box<Self>, _: Duration) -> BoxFuture<'static, Result<Merged, MergeFailure>> {
-        Box::pin(std::future::ready(self.fold.finish()))
+        let result = self.fold.finish().and_then(|merged| {
+            if self.dropped.is_empty() {
+                return Ok(merged);
+            }
+            let whole = serde_json::from_slice(&merged.body)
+                .map_err(|error| MergeFailure::NoResult(error.to_string()))?;
+            let dropped: Vec<_> = self.dropped.iter().map(Pointer::tokens).collect();
+            Ok(Merged::json(edit::without(whole, &dropped).into_owned()))
+        });
+        Box::pin(std::future::ready(result))
     }
 }

@@ -2,7 +2,7 @@
 //! keeps need to be copied.
 
 use super::number::Decimal;
-use super::pointer::{index, wrap};
+use super::pointer::index;
 use super::{Pointer, RejectedAnswer, ShardAnswer};
 use crate::gather::Reason;
 use quorate_core::text::media_type;
@@ -40,7 +40,11 @@ pub(crate) fn at<'a>(
     follow(text, pointer.tokens())
 }
 
-fn follow<'a>(text: &'a str, tokens: &[String]) -> Result<Option<&'a RawValue>, RejectedAnswer> {
+/// See [`at`].
+pub(super) fn follow<'a>(
+    text: &'a str,
+    tokens: &[String],
+) -> Result<Option<&'a RawValue>, RejectedAnswer> {
     let mut reader = serde_json::Deserializer::from_str(text);
     let found = Descend(tokens).deserialize(&mut reader);
     match found.and_then(|found| reader.end().map(|()| found)) {
@@ -49,25 +53,6 @@ fn follow<'a>(text: &'a str, tokens: &[String]) -> Result<Option<&'a RawValue>, 
         found => found,
     }
     .map_err(|error| not_json(&error))
-}
-
-/// Returns a document with the JSON text `value` at `pointer`, and all other bytes unchanged. Missing objects are created.
-/// Returns `None` if the text is not JSON, or has another value in the place of such an object.
-pub(crate) fn with(text: &str, pointer: &Pointer, value: &str) -> Option<String> {
-    let tokens = pointer.tokens();
-    let (old, missing) = (0..=tokens.len()).rev().find_map(|depth| {
-        let (present, missing) = tokens.split_at(depth);
-        Some((follow(text, present).ok()??.get(), missing))
-    })?;
-    let mut new = wrap(missing, value);
-    if !missing.is_empty() && old != "null" {
-        let members = old.strip_prefix('{')?.strip_suffix('}')?;
-        if !members.trim().is_empty() {
-            new = format!("{{{members},{}", &new[1..]);
-        }
-    }
-    let start = old.as_ptr().addr() - text.as_ptr().addr();
-    Some([&text[..start], &new, &text[start + old.len()..]].concat())
 }
 
 /// Returns the text of the value at `pointer`, or `None`. Rejects an answer that is not JSON.

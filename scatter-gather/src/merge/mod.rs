@@ -19,6 +19,7 @@ mod concat;
 mod count;
 mod document;
 mod each;
+pub(crate) mod edit;
 mod first;
 mod fold;
 mod frame;

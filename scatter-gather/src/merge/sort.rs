@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 use std::cmp::Ordering;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use unicode_normalization::UnicodeNormalization as _;
 
 /// The maximum number of fields in `then`, and in the order of a client.
 pub(crate) const FIELDS_MAX: usize = 16;
@@ -35,6 +36,9 @@ pub enum ScoreKind {
     Time,
     /// As texts in lower case.
     Lowercase,
+    /// As texts in lower case and in Unicode's form NFKD, without white space around them. An empty one is missing. This is
+    /// the order of Meilisearch.
+    Normalized,
 }
 
 /// The place of elements without a score, in both orders.
@@ -109,7 +113,14 @@ impl SortField {
         let is_not =
             |what: &str| RejectedAnswer::malformed(format!("the answer's {pointer} is not {what}"));
         let no_time = || is_not("a time such as 2026-05-01T12:00:00Z");
-        match (raw.map_or(Null, Comparable::read), self.kind) {
+        let score = match (raw.map_or(Null, Comparable::read), self.kind) {
+            (Text(text), Some(ScoreKind::Normalized)) => match text.trim() {
+                "" => Null,
+                text => Text(text.nfkd().collect()),
+            },
+            (score, _) => score,
+        };
+        match (score, self.kind) {
             (Null, _) if self.missing.is_some() => Ok(Null),
             (Null, _) => Err(RejectedAnswer::malformed(format!(
                 "an element of the answer has no score at {pointer}; the option missing puts such elements first or last"
@@ -120,7 +131,9 @@ impl SortField {
             (_, Some(ScoreKind::Time)) => Err(no_time()),
             (Number(number), _) => Ok(Number(number)),
             (_, Some(ScoreKind::Number)) => Err(json::no_number(pointer)),
-            (Text(text), Some(ScoreKind::Lowercase)) => Ok(Text(text.to_lowercase().into())),
+            (Text(text), Some(ScoreKind::Lowercase | ScoreKind::Normalized)) => {
+                Ok(Text(text.to_lowercase().into()))
+            }
             (Text(text), None) => Ok(Text(text)),
             (Json(text), _) if matches!(&*text, "false" | "true") => Ok(Text(text)),
             (Json(_), _) => Err(is_not("a number or a text, or has too many digits")),

@@ -137,6 +137,7 @@ async fn lines_for_a_merge_container() {
     let url = LeafUrl::parse("http://127.0.0.1:9000").unwrap();
     let echo = leaf_fn(|request: LeafRequest| async { Ok(LeafAnswer::json(request.body)) });
     let client = MergeClient {
+        parts: Arc::default(),
         host: hosts.put_local(&url, Protocol::Auto, echo),
         url,
         grpc: false,

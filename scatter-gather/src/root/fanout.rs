@@ -148,6 +148,11 @@ impl Fanout {
         merger: Option<Arc<dyn Merger>>,
     ) -> Result<Arc<Self>, Error> {
         let version = next_version(before, &spec)?;
+        if spec.page.is_none() && !spec.routes.is_empty() && spec.merge.paged().next().is_some() {
+            tracing::warn!(fanout = %name,
+                "top_k returns one fixed page, which is wrong for a client that sends a limit, an offset or an order; \
+                 name these parameters in page");
+        }
         let hosts = &root.hosts;
         let hop_id = forward::hop_id();
         let merger = match merger {

@@ -71,13 +71,16 @@ impl FanoutSpec {
         }
         let k = self.merge.paged().map(|options| options.k).find(|k| *k > 0);
         let mut page = window.apply(&mut request, spec.limit.default.or(k), spec.max)?;
-        for sort in &spec.sort {
-            sort.add_fields(&request, &mut page.order)?;
-        }
-        let pages = spec.pages.iter().map(|pages| &pages.pointer);
-        page.dropped = spec.drop.iter().chain(pages).cloned().collect();
-        if window.is_numbered || spec.number.is_none() {
+        page.order = spec.order(&request)?;
+        page.dropped.clone_from(&spec.drop);
+        if window.is_numbered || spec.size.is_none() {
             page.pages.clone_from(&spec.pages);
+        } else {
+            page.dropped
+                .extend(spec.pages.iter().map(|pages| pages.pointer.clone()));
+        }
+        for constant in &spec.set {
+            request.set(request.place(constant.places())?, &constant.value)?;
         }
         let Parameters { query, body, .. } = request;
         Ok(Some(Paged { page, query, body }))
@@ -95,6 +98,23 @@ impl FanoutSpec {
 }
 
 impl PageSpec {
+    /// Returns the client's order, which is empty if the request has none.
+    fn order(&self, request: &Parameters) -> Result<Vec<SortField>, Error> {
+        let mut chosen: Option<(Place<'_>, Vec<SortField>)> = None;
+        for sort in &self.sort {
+            let place = request.place(sort.places())?;
+            let fields = sort
+                .fields(request.get(place)?)
+                .map_err(|problem| place.refusal(problem))?;
+            if !fields.is_empty()
+                && let Some((other, _)) = chosen.replace((place, fields))
+            {
+                return Err(place.refusal(format!("send either this or {other}")));
+            }
+        }
+        Ok(chosen.map(|(_, fields)| fields).unwrap_or_default())
+    }
+
     /// Chooses between an offset and a page number.
     fn window(&self, request: &Parameters) -> Result<Window<'_>, Error> {
         let limit = Count::read(&self.limit, request)?;
@@ -171,7 +191,7 @@ impl<'a> Count<'a> {
 
     /// Sets the value for the leaves, and returns where the result has to show that of the client.
     fn replace(self, request: &mut Parameters, asked: usize, sent: usize) -> Result<Echo, Error> {
-        request.set(self.place, sent)?;
+        request.set(self.place, &sent.into())?;
         let pointer = match (self.spec.echo.as_ref(), self.place) {
             (Some(pointer), _) | (None, Place::Body(pointer)) => pointer.clone(),
             (None, Place::Query(name)) => Pointer::member(name),
@@ -186,24 +206,24 @@ impl<'a> Count<'a> {
 }
 
 impl SortParameter {
-    /// Appends the fields of the client's terms to `order`.
-    fn add_fields(&self, request: &Parameters, order: &mut Vec<SortField>) -> Result<(), Error> {
-        let place = request.place(self.places())?;
-        // A term that is no string, such as `{"price":"asc"}`, is named by its JSON text.
-        let text = |value: &RawValue| {
-            serde_json::from_str(value.get()).unwrap_or_else(|_| json::canonical(value))
-        };
-        match request.get(place)? {
-            None => Ok(()),
-            Some(Given::Text(terms)) => self.add_terms(&terms, order),
+    /// Returns the fields of the client's terms, or what is wrong with them.
+    fn fields(&self, given: Option<Given<'_>>) -> Result<Vec<SortField>, String> {
+        let mut order = Vec::new();
+        match given {
+            None => {}
+            Some(Given::Text(terms)) => self.add_terms(&terms, &mut order)?,
             Some(Given::Json(value)) => {
-                let values = serde_json::from_str(value.get()).unwrap_or_else(|_| vec![value]);
-                values
-                    .into_iter()
-                    .try_for_each(|value| self.add_terms(&text(value), order))
+                let values: Vec<&RawValue> =
+                    serde_json::from_str(value.get()).unwrap_or_else(|_| vec![value]);
+                for value in values {
+                    // A term that is no string, such as `{"price":"asc"}`, is named by its JSON text.
+                    let terms = serde_json::from_str(value.get())
+                        .unwrap_or_else(|_| json::canonical(value));
+                    self.add_terms(&terms, &mut order)?;
+                }
             }
         }
-        .map_err(|problem| place.refusal(problem))
+        Ok(order)
     }
 
     fn add_terms(&self, terms: &str, order: &mut Vec<SortField>) -> Result<(), String> {

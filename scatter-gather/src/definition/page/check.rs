@@ -4,11 +4,11 @@ use super::parameters::{Place, Places};
 use super::{CountParameter, PageSpec};
 use crate::definition::check::{cut, reject, within};
 use crate::definition::{FanoutSpec, Template};
-use crate::merge::{FIELDS_MAX, KEPT_MAX, MergeSpec};
+use crate::merge::{FIELDS_MAX, KEPT_MAX, MergeSpec, Pointer};
 use http::Method;
 use quorate_core::error::Error;
 
-/// The maximum length of `sort`, `refuse` and `drop`. Each entry is looked up in each request or answer.
+/// The maximum length of `sort`, `set`, `refuse` and `drop`. Each entry is looked up in each request or answer.
 const ENTRIES_MAX: usize = 64;
 
 impl PageSpec {
@@ -23,6 +23,7 @@ impl PageSpec {
         }
         for (field, length) in [
             ("page.sort", self.sort.len()),
+            ("page.set", self.set.len()),
             ("page.refuse", self.refuse.len()),
             ("page.drop", self.drop.len()),
         ] {
@@ -58,6 +59,11 @@ impl PageSpec {
                     );
                 }
             }
+        }
+        for (i, constant) in self.set.iter().enumerate() {
+            let field = format!("page.set[{i}]");
+            check_places(&field, constant.places(), &mut taken)?;
+            check_forwarded(&field, constant.places(), fanout)?;
         }
         for (i, refused) in self.refuse.iter().enumerate() {
             check_places(&format!("page.refuse[{i}]"), refused.places(), &mut taken)?;
@@ -104,7 +110,11 @@ impl PageSpec {
         }
         let results = merge.result_pointers();
         for (field, pointer) in members {
-            if let Some(result) = results.iter().find(|result| result.overlaps(pointer)) {
+            let collides = |result: &&Pointer| match &*field {
+                "page.drop" => result.tokens().starts_with(pointer.tokens()),
+                _ => result.overlaps(pointer),
+            };
+            if let Some(result) = results.iter().find(collides) {
                 return reject(
                     &field,
                     format!(

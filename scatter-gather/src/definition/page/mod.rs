@@ -38,13 +38,16 @@ pub struct PageSpec {
     /// The maximum sum of the offset and the limit. It must be within the leaves' own limit.
     #[serde(default = "PageSpec::max")]
     pub max: usize,
-    /// The parameters that choose the order.
+    /// The parameters that choose the order. A request can have one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sort: Vec<SortParameter>,
+    /// The parameters that the leaves always receive, such as one that adds the score to each hit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set: Vec<ConstantParameter>,
     /// The parameters with which a request is refused, such as a cursor.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refuse: Vec<RefusedParameter>,
-    /// The members that the result never has, such as the cursors of the leaves.
+    /// The members that the result never has, such as the cursors of the leaves. `*` stands for each name and index.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drop: Vec<Pointer>,
 }
@@ -107,6 +110,22 @@ pub struct SortParameter {
     pub body: Option<Pointer>,
     /// The fields of each term. They replace the `score` of `top_k`. Other terms are refused.
     pub orders: BTreeMap<String, Vec<SortField>>,
+}
+
+/// A parameter that the leaves always receive.
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ConstantParameter {
+    /// The name of the parameter in the query string.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query: Option<String>,
+    /// The JSON pointer to the parameter in the body. With both places, a request that has a body uses this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body: Option<Pointer>,
+    /// The value, which replaces that of the client.
+    pub value: serde_json::Value,
 }
 
 /// A parameter that the root cannot answer correctly.

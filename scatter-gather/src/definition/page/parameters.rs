@@ -1,11 +1,12 @@
 //! Reads and changes the parameters of a request. All other bytes of its query string and body stay as they are.
 
-use super::{CountParameter, RefusedParameter, SortParameter};
+use super::{ConstantParameter, CountParameter, RefusedParameter, SortParameter};
 use crate::definition::template::ESCAPED;
-use crate::merge::{Pointer, json};
+use crate::merge::{Pointer, edit, json};
 use bytes::Bytes;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use quorate_core::error::Error;
+use serde_json::Value;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt::{self, Display};
@@ -37,6 +38,12 @@ impl CountParameter {
 }
 
 impl SortParameter {
+    pub(super) fn places(&self) -> Places<'_> {
+        Places(self.query.as_deref(), self.body.as_ref())
+    }
+}
+
+impl ConstantParameter {
     pub(super) fn places(&self) -> Places<'_> {
         Places(self.query.as_deref(), self.body.as_ref())
     }
@@ -149,22 +156,25 @@ impl Parameters {
         Ok(Some(text.parse().unwrap_or(usize::MAX)))
     }
 
-    /// Replaces or adds a count.
-    pub(super) fn set(&mut self, place: Place<'_>, count: usize) -> Result<(), Error> {
+    /// Replaces or adds a value.
+    pub(super) fn set(&mut self, place: Place<'_>, value: &Value) -> Result<(), Error> {
         match place {
             Place::Query(name) => {
-                let new = format!("{}={count}", utf8_percent_encode(name, ESCAPED));
+                let text = value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned);
+                let [key, text] = [name, &text].map(|it| utf8_percent_encode(it, ESCAPED));
+                let new = format!("{key}={text}");
                 let mut pairs: Vec<&str> = self.query.split_terminator('&').collect();
-                match pairs.iter_mut().find(|pair| value_of(pair, name).is_some()) {
-                    Some(pair) => *pair = &new,
-                    None => pairs.push(&new),
-                }
+                let position = pairs.iter().position(|pair| value_of(pair, name).is_some());
+                pairs.retain(|pair| value_of(pair, name).is_none());
+                pairs.insert(position.unwrap_or(pairs.len()), &new);
                 self.query = pairs.join("&");
             }
             Place::Body(pointer) => {
                 let body = self
                     .json()
-                    .and_then(|text| json::with(text, pointer, &count.to_string()));
+                    .and_then(|text| edit::with(text, pointer, &value.to_string()));
                 self.body = body
                     .ok_or_else(|| place.refusal("it must be the member of a JSON object"))?
                     .into();
