@@ -1,6 +1,13 @@
 //! Tests all mergers: the order of arrival does not matter, a tree has the same result as one level, the limits are
 //! enforced, and no answer causes a panic.
 
+mod documents;
+mod orders;
+mod pages;
+mod root;
+mod server;
+mod undivided;
+
 use super::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -44,6 +51,63 @@ fn text(merged: &Merged) -> &str {
     std::str::from_utf8(&merged.body).unwrap()
 }
 
+fn document(merged: &Merged) -> Value {
+    serde_json::from_slice(&merged.body).unwrap()
+}
+
+/// Returns an answer for each element of an array.
+fn pieces(answers: &Value) -> Vec<ShardAnswer> {
+    let numbered = (0..).zip(answers.as_array().unwrap());
+    numbered
+        .map(|(index, answer)| piece(index, answer.to_string()))
+        .collect()
+}
+
+/// Merges with the first `cut` answers below one inner node, and the others below another.
+fn merge_in_tree(
+    spec: &MergeSpec,
+    pieces: &[ShardAnswer],
+    cut: usize,
+) -> Result<Merged, MergeFailure> {
+    let (left, right) = pieces.split_at(cut.min(pieces.len()));
+    let mut root = begin(spec);
+    for (index, part) in (0..).zip([left, right]) {
+        if part.is_empty() {
+            continue;
+        }
+        let mut inner = begin(spec);
+        for piece in part {
+            inner.push(piece.clone()).unwrap();
+        }
+        let partial = inner.partial().unwrap();
+        root.push(ShardAnswer {
+            nested: true,
+            ..piece(index, partial.body)
+        })
+        .unwrap();
+    }
+    finish(root)
+}
+
+/// Returns the result for an array of answers. Asserts that trees and the reverse order of arrival give the same bytes.
+fn merge_every_way(definition: &Value, answers: &Value) -> Value {
+    let (spec, mut pieces) = (spec(definition.clone()), pieces(answers));
+    let merged = merge(&spec, &pieces);
+    for cut in 0..pieces.len() {
+        let in_tree = merge_in_tree(&spec, &pieces, cut);
+        assert_eq!(in_tree, merged, "{definition} {answers}, cut at {cut}");
+    }
+    pieces.reverse();
+    assert_eq!(merge(&spec, &pieces), merged, "{definition} {answers}");
+    document(&merged.unwrap())
+}
+
+fn rejection(definition: &Value, answer: &Value) -> RejectedAnswer {
+    let pushed = begin(&spec(definition.clone())).push(piece(0, answer.to_string()));
+    assert!(pushed.is_err(), "{definition} accepts {answer}");
+    pushed.unwrap_err()
+}
+
 /// Returns every built-in merger, with options for the answers below.
 fn all_specs() -> Vec<MergeSpec> {
     [
@@ -63,6 +127,12 @@ fn all_specs() -> Vec<MergeSpec> {
         json!("majority"),
         json!({"each":[{"top_k":{"pointer":"/hits","score":"/score","key":"/id","k":2}},
             {"group_by":{"pointer":"/facets"}}, {"sum":{"pointer":"/value"}}]}),
+        json!({"top_k":{"pointer":"/some/rows","optional":true,"k":3,"score":"/0","as":"lowercase","missing":"first",
+            "then":[{"score":"/1","order":"asc","as":"number"}]}}),
+        json!({"group_by":{"pointer":"/some/rows","optional":true,"key":"/0","value":"/1","top":2}}),
+        json!({"group_by":{"pointer":"/some/rows","optional":true,"key":"/0","value":"/1","order_by":"key"}}),
+        json!({"each":["first", {"max":{"pointer":"/values/1","optional":true}},
+            {"group_by":{"pointer":"/some/nested","optional":true,"top":1}}]}),
     ]
     .into_iter()
     .map(spec)
@@ -75,10 +145,22 @@ prop_compose! {
         value in prop_oneof![Just(json!(1)), Just(json!(1.0)), Just(json!(0.1)), (-9_i64..9).prop_map(Value::from),
             (-1e9..1e9_f64).prop_map(Value::from)],
         facets in prop::collection::btree_map("[a-e]", 0..9_u32, 0..4),
+        rows in prop::collection::btree_map(prop::option::of("[abA]"), (0..3_u8, any::<bool>(), 0..2_u8), 0..3),
+        presence in 0..5_u8,
     ) -> Value {
         let values: Vec<f64> = hits.iter().map(|(_, score)| f64::from(*score)).collect();
         let hits: Vec<Value> = hits.iter().map(|(id, score)| json!({"id": id, "score": score})).collect();
-        json!({"hits": hits, "value": value, "facets": facets, "values": values})
+        let rows: Vec<Value> = rows
+            .into_iter()
+            .map(|(key, (n, quoted, label))| json!([key, if quoted { json!(n.to_string()) } else { json!(n) }, label]))
+            .collect();
+        let mut answer = json!({"hits": hits, "value": value, "facets": facets, "values": values});
+        match presence {
+            0 => {}
+            1 => answer["some"] = json!({"rows": null, "nested": null}),
+            _ => answer["some"] = json!({"rows": rows, "nested": {"x": facets, "y": {"z": "1"}}}),
+        }
+        answer
     }
 }
 
@@ -116,21 +198,8 @@ proptest! {
     fn a_tree_has_the_same_result_as_one_level(answers in answers(), cut in 0..8_usize) {
         let pieces: Vec<ShardAnswer> =
             (0..).zip(&answers).map(|(i, answer)| piece(i, answer.to_string())).collect();
-        let (left, right) = pieces.split_at(cut.min(pieces.len()));
         for spec in all_specs() {
-            let mut root = begin(&spec);
-            for (index, part) in (0..).zip([left, right]) {
-                if part.is_empty() {
-                    continue;
-                }
-                let mut inner = begin(&spec);
-                for piece in part {
-                    inner.push(piece.clone()).unwrap();
-                }
-                let partial = inner.partial().unwrap();
-                root.push(ShardAnswer { nested: true, ..piece(index, partial.body) }).unwrap();
-            }
-            prop_assert_eq!(finish(root), merge(&spec, &pieces), "{:?}", spec);
+            prop_assert_eq!(merge_in_tree(&spec, &pieces, cut), merge(&spec, &pieces), "{:?}", spec);
         }
     }
 
@@ -312,6 +381,9 @@ fn memory_is_bounded() {
         json!({"majority":{"pointer":"/a"}}),
         json!({"top_k":{"pointer":"/a","score":"","k":10000}}),
         json!({"group_by":{"pointer":"/g","groups_max":100000}}),
+        json!({"top_k":{"pointer":"/list","score":"/0","as":"lowercase","k":10000}}),
+        json!({"group_by":{"pointer":"/nested"}}),
+        json!({"group_by":{"pointer":"/list","key":"/0","value":"/1"}}),
     ] {
         let spec = spec(definition);
         let mut merging = spec.merger().unwrap().init(10_000);
@@ -321,8 +393,8 @@ fn memory_is_bounded() {
             let numbers: Vec<u32> = (i * 100..i * 102).collect();
             let groups: serde_json::Map<String, Value> =
                 numbers.iter().map(|n| (n.to_string(), json!(1))).collect();
-            let body =
-                json!({"a": numbers, "g": groups, "i": i, "pad": "x".repeat(i as usize * 400)});
+            let body = json!({"a": numbers, "g": groups, "i": i, "pad": "x".repeat(i as usize * 400),
+                "nested": {"g": groups}, "list": [[i.to_string(), 1, "x".repeat(1_000)]]});
             if let Err(refusal) = merging.push(piece(1_000 - i, body.to_string())) {
                 assert_eq!(refusal.reason, Reason::MergeBytes, "{spec:?}");
                 refused += 1;
@@ -330,6 +402,13 @@ fn memory_is_bounded() {
         }
         assert!(refused > 0, "{spec:?}");
     }
+    // The members that no merger names count too.
+    let mut merging = spec(json!({"each":["first"]}))
+        .merger()
+        .unwrap()
+        .init(10_000);
+    let large = piece(0, json!({"pad": "x".repeat(10_001)}).to_string());
+    assert_eq!(merging.push(large).unwrap_err().reason, Reason::MergeBytes);
     // The best hundred of 20,000 elements take the memory of about a hundred.
     let spec = spec(json!({"top_k":{"pointer":"/a","score":"/s","k":100}}));
     let mut merging = spec.merger().unwrap().init(100 * 300);
@@ -364,6 +443,20 @@ fn bad_definitions_are_rejected_by_name() {
             "more than one member",
         ),
         (
+            json!({"top_k":{"pointer":"/a","score":"/s","k":1,"as":"date"}}),
+            "`time`",
+        ),
+        (
+            json!({"top_k":{"pointer":"/a","score":"/s","k":1,"missing":"skip"}}),
+            "`last`",
+        ),
+        (
+            json!({"top_k":{"pointer":"/a","score":"/s","k":1,"then":[{"score":"/t"}]}}),
+            "order",
+        ),
+        (json!({"group_by":{"pointer":"/g","key":"/k"}}), "value"),
+        (json!({"group_by":{"pointer":"/g","value":"/v"}}), "key"),
+        (
             json!({"top_k":{"pointer":"/a","score":"/s","k":0}}),
             "top_k.k",
         ),
@@ -380,7 +473,8 @@ fn bad_definitions_are_rejected_by_name() {
             "group_by.other",
         ),
         (json!({"each":[]}), "each"),
-        (json!({"each":["first"]}), "use that merger alone"),
+        (json!({"each":["majority"]}), "use that merger alone"),
+        (json!({"each":["json"]}), "use that merger alone"),
         (json!({"each":[{"each":[]}]}), "cannot be nested"),
         (
             json!({"each":[{"sum":{"pointer":"/a"}},{"max":{"pointer":"/a/b"}}]}),
@@ -392,6 +486,15 @@ fn bad_definitions_are_rejected_by_name() {
             Err(error) => error.to_string(),
         };
         assert!(error.contains(expected), "{definition}: {error}");
+    }
+}
+
+/// Proves the limit of `each`.
+#[test]
+fn each_has_up_to_64_mergers() {
+    for (count, valid) in [(64, true), (65, false)] {
+        let sums = (0..count).map(|n| MergeSpec::sum(&format!("/n{n}")).unwrap());
+        assert_eq!(MergeSpec::Each(sums.collect()).check().is_ok(), valid);
     }
 }
 
@@ -413,7 +516,7 @@ fn mergers_are_written_as_they_were_read() {
     let mut all = all_specs();
     all.push(spec(json!({"http":"http://127.0.0.1:1/merge"})));
     all.push(spec(
-        json!({"http":{"url":"http://127.0.0.1:1/merge","pure":true}}),
+        json!({"http":{"url":"http://127.0.0.1:1/merge","pure":true,"body":true,"headers":["x-tenant"]}}),
     ));
     for spec in all {
         let text = serde_json::to_string(&spec).unwrap();
