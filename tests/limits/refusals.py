@@ -222,6 +222,9 @@ def fanouts(checks: Checks) -> None:
     size("routes", 100, INVALID, lambda it: fanout(routes=[{"path": f"/{name}"} for name in names(it)]))
     size("headers", 50, INVALID, lambda it: fanout(request={"headers": dict.fromkeys(names(it), "v")}))
     number("attempts", 5, lambda it: fanout(retry={"attempts_max": it}))
+    top_k = {"top_k": {"pointer": "/hits", "score": "/score"}}
+    number("end of a page", 10_000, lambda it: fanout(merge=top_k, page={"limit": {"query": "limit"}, "max": it}))
+    size("mergers", 64, INVALID, lambda it: fanout(merge={"each": [{"sum": {"pointer": f"/{n}"}} for n in names(it)]}))
     number("timeout", HOUR_MS, lambda it: fanout(timeout_ms=it))
     failed = checks.refusal("", query())
     size("body of a query", 4 * MIB, LARGE, lambda it: query(bytes(it)), failed)

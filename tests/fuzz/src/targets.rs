@@ -75,10 +75,13 @@ pub const TARGETS: &[Target] = &[
         name: "fanouts",
         seeds: || {
             let numbered = r#"{"f":{"tied":true,"merge":"concat","shards":{"count":2,"replicas":["k8s+http://s-${shard}.s.n.svc:1/x"]}}}"#;
+            let paged = format!("{},\"page\":{}", scatter::EACH, scatter::PAGE);
+            let paged = numbered.replace("\"concat\"", &paged);
             vec![
                 format!("{{\"f\":{}}}", scatter::FANOUT).into(),
                 scatter::TOML.into(),
                 numbered.into(),
+                paged.into(),
             ]
         },
         run: scatter::fanouts,
@@ -87,9 +90,20 @@ pub const TARGETS: &[Target] = &[
         name: "answers",
         seeds: || {
             let answer = r#"{"hits":[{"id":"x","score":3},{"id":"y","score":1.5e3}],"value":1,"facets":{"de":2}}"#;
-            vec![answer.into(), b"plain".to_vec()]
+            vec![answer.into(), scatter::DOCUMENT.into(), b"plain".to_vec()]
         },
         run: scatter::answers,
+    },
+    Target {
+        name: "scatter-pages",
+        seeds: || {
+            vec![
+                b"q=a+b&limit=3&offset=1&sort=id%3Aasc".to_vec(),
+                b"\n{\"limit\":1,\"from\":[1],\"sort\":[\"id:asc\"],\"hits\":[]}".to_vec(),
+                format!("\n{}", scatter::DOCUMENT).into(),
+            ]
+        },
+        run: scatter::pages,
     },
     Target {
         name: "adapter-pages",
