@@ -42,6 +42,8 @@ pub(super) enum Behavior {
     OnlyTheFirst,
     /// Respond with a page of hits of about this size.
     Hits { bytes: usize },
+    /// Respond with this number of short hits, the best first.
+    Ranked { count: usize },
 }
 
 /// Servers for HTTP/1.1 and HTTP/2 without TLS. They stop on drop.
@@ -143,7 +145,10 @@ impl Server {
             index,
             behavior: behavior.clone(),
             workers: Semaphore::new(workers),
-            hits: hits(index, bytes),
+            hits: match behavior {
+                Behavior::Ranked { count } => ranked(index, *count),
+                _ => hits(index, bytes),
+            },
         }
     }
 
@@ -170,6 +175,11 @@ impl Server {
             Behavior::OnlyTheFirst if shard == 0 => {}
             Behavior::OnlyTheFirst => std::future::pending().await,
             Behavior::Hits { .. } => return self.hits.clone(),
+            Behavior::Ranked { .. } => {
+                // An unread body would reset the stream.
+                let _ = request.into_body().collect().await;
+                return self.hits.clone();
+            }
         }
         Bytes::from_static(&SHORT)
     }
@@ -179,6 +189,16 @@ fn shard_and_replica(path: &str) -> (u64, u64) {
     let mut parts = path.trim_start_matches('/').split('/');
     let mut next = || parts.next().and_then(|part| part.parse().ok()).unwrap_or(0);
     (next(), next())
+}
+
+/// Returns `count` hits with descending scores.
+fn ranked(server: usize, count: usize) -> Bytes {
+    let mut rng = Rng::new(server as u64);
+    let mut scores: Vec<u64> = (0..count).map(|_| rng.below(1_000_000)).collect();
+    scores.sort_unstable();
+    let hit = |score: u64| serde_json::json!({"score": score, "text": "x".repeat(100)});
+    let hits: Vec<_> = scores.into_iter().rev().map(hit).collect();
+    serde_json::json!({ "hits": hits }).to_string().into()
 }
 
 /// Returns `{"hits":[{"id":…,"score":…,"text":…},…]}` with about `bytes` bytes.

@@ -6,6 +6,7 @@ mod lengths;
 mod memory;
 mod overhead;
 mod overload;
+mod paging;
 mod tail;
 
 use crate::output::{Format, columns, note, row};
@@ -13,6 +14,7 @@ use crate::simulated::{self, Row, Simulated, Table};
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use overhead::Overhead;
+use paging::Paging;
 use quorate_scatter_gather::Builder;
 use quorate_scatter_gather::pool::Protocol;
 use serde::Serialize;
@@ -91,6 +93,7 @@ struct Tail {
 #[derive(Debug, Serialize)]
 struct Measured {
     overhead: Vec<Overhead>,
+    paging: Vec<Paging>,
 }
 
 impl Scatter {
@@ -101,7 +104,13 @@ impl Scatter {
         match self.experiment {
             Experiment::Overhead => {
                 let measured = crate::block_on(self.overhead())?;
-                format.print(&measured, |measured| overhead::table(&measured.overhead))
+                format.print(&measured, |measured| {
+                    [
+                        overhead::table(&measured.overhead),
+                        paging::table(&measured.paging),
+                    ]
+                    .join("\n")
+                })
             }
             Experiment::Simulated => format.print(&self.simulated(), simulated::results),
             Experiment::Tail => {
@@ -144,14 +153,15 @@ impl Scatter {
     }
 
     async fn overhead(&self) -> Result<Measured> {
-        let mut overhead = Vec::new();
+        let (mut overhead, mut paging) = (Vec::new(), Vec::new());
         for &leaves in &self.leaves {
             // Each number of leaves gets a similar share of the time.
             let requests = (100_000 / leaves).clamp(100, 3_000);
             note(format!("{leaves} leaves, {requests} requests"));
             overhead.push(overhead::overhead(leaves as usize, requests).await?);
+            paging.push(paging::paging(leaves as usize, requests / 2).await?);
         }
-        Ok(Measured { overhead })
+        Ok(Measured { overhead, paging })
     }
 
     fn simulated(&self) -> Simulated {

@@ -20,13 +20,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Maximum number of servers that hold the leaves.
-const SERVERS: usize = 10;
+pub(super) const SERVERS: usize = 10;
 /// Rounds before the measurement, in which the connections are opened.
-const WARM_UP: u32 = 20;
+pub(super) const WARM_UP: u32 = 20;
 /// Calls of all concurrent requests at saturation. They keep the root's thread busy while it waits for leaves.
 const SATURATION_CALLS: usize = 2_000;
 /// Time limit of a request.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The costs of the same calls in three forms.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -170,7 +170,7 @@ fn bytes(replies: Vec<Result<Reply, CallError>>) -> Result<usize> {
 }
 
 /// Returns the processor time of this thread.
-fn thread_cpu() -> Duration {
+pub(super) fn thread_cpu() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u32::try_from(time.tv_nsec).unwrap_or(0);
