@@ -4,10 +4,12 @@ use crate::errors::{Exit, Failure, Outcome};
 use crate::tunnel;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
+use http::uri::PathAndQuery;
 use http::{HeaderMap, Method};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::Settings;
-use quorate_scatter_gather::pool::{Call, LeafUrl, Protocol, Reply};
+use quorate_core::token::BearerToken;
+use quorate_scatter_gather::pool::{Call, Host, Hosts, LeafUrl, Protocol, Reply};
 use quorate_scatter_gather::server::upstream;
 use serde_json::Value;
 use std::sync::Arc;
@@ -20,40 +22,84 @@ const TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How often a query through a tunnel is repeated, which may be moving to another pod.
 const TUNNEL_RETRIES: u32 = 3;
 
+/// A client of one server, which keeps its connections between requests.
+pub(crate) struct Client {
+    url: LeafUrl,
+    host: Arc<Host>,
+    token: Option<BearerToken>,
+    /// The option that selects the server, for messages.
+    option: &'static str,
+}
+
+impl Client {
+    /// Returns a client of a server of Quorate, with the credentials of the settings.
+    pub(crate) fn new(settings: &Settings, server: &str) -> Outcome<Self> {
+        let token = settings.cluster()?.token;
+        let url =
+            LeafUrl::parse(server).map_err(|error| Failure::config(format!("servers: {error}")))?;
+        let hosts = upstream::hosts(settings, Some(("servers", &url)))?;
+        Ok(Self {
+            host: hosts.host(&url, Protocol::Http2),
+            url,
+            token,
+            option: "--servers or QUORATE_SERVERS",
+        })
+    }
+
+    /// Returns a client of any HTTP server, without a token.
+    pub(crate) fn anonymous(hosts: &Hosts, url: LeafUrl, option: &'static str) -> Self {
+        Self {
+            host: hosts.host(&url, Protocol::Auto),
+            url,
+            token: None,
+            option,
+        }
+    }
+
+    /// Sends a request, and returns the response whatever its status.
+    pub(crate) async fn send(
+        &self,
+        (method, path): (Method, &str),
+        mut headers: HeaderMap,
+        body: Bytes,
+    ) -> Outcome<Reply> {
+        let (url, option) = (&self.url, self.option);
+        if let Some(token) = &self.token {
+            headers.insert(AUTHORIZATION, token.authorization());
+        }
+        let mut target = format!("{}{path}", url.base());
+        if !target.starts_with('/') {
+            target.insert(0, '/');
+        }
+        let target = target.parse::<PathAndQuery>();
+        let target = target.map_err(|error| Failure::config(format!("{url}: {error}")))?;
+        let call = Call {
+            headers: Arc::new(headers),
+            body,
+            ..Call::new(method, target, RESPONSE_BYTES_MAX)
+        };
+        let reply = tokio::time::timeout(TIMEOUT, self.host.call(&call)).await;
+        let reply = reply.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))?;
+        reply.map_err(|error| {
+            let text = format!(
+                "no response from {url}: {}; is it running? {option} selects another server",
+                error.detail
+            );
+            Failure::new(Exit::Unavailable, text)
+        })
+    }
+}
+
 /// Sends a request with the credentials of the settings, and returns the response whatever its status.
 pub(crate) async fn send(
     settings: &Settings,
     server: &str,
-    (method, path): (Method, &str),
-    mut headers: HeaderMap,
+    request: (Method, &str),
+    headers: HeaderMap,
     body: Bytes,
 ) -> Outcome<Reply> {
-    let wrong = |error: &dyn std::fmt::Display| Failure::config(format!("servers: {error}"));
-    let token = settings.cluster()?.token;
-    let url = LeafUrl::parse(server).map_err(|error| wrong(&error))?;
-    if let Some(token) = token {
-        headers.insert(AUTHORIZATION, token.authorization());
-    }
-    let target = format!("{}{path}", url.base()).parse();
-    let call = Call {
-        headers: Arc::new(headers),
-        body,
-        ..Call::new(
-            method,
-            target.map_err(|error| wrong(&error))?,
-            RESPONSE_BYTES_MAX,
-        )
-    };
-    let host = upstream::hosts(settings, Some(("servers", &url)))?.host(&url, Protocol::Http2);
-    let reply = tokio::time::timeout(TIMEOUT, host.call(&call)).await;
-    let reply = reply.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))?;
-    reply.map_err(|error| {
-        let text = format!(
-            "no response from {url}: {}; is it running? --servers or QUORATE_SERVERS selects another server",
-            error.detail
-        );
-        Failure::new(Exit::Unavailable, text)
-    })
+    let client = Client::new(settings, server)?;
+    Box::pin(client.send(request, headers, body)).await
 }
 
 /// Returns the JSON at a path.

@@ -20,6 +20,7 @@ mod pipeline;
 mod proxy;
 mod released_data;
 mod roles;
+mod scatter;
 mod source;
 mod support;
 mod telemetry;

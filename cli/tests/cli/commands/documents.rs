@@ -196,6 +196,9 @@ impl Session {
         self.servers = format!("http://{root}");
         self.retry("scatter query f");
         self.run("scatter explain f");
+        std::fs::write(self.dev.path("requests"), "GET /v1/info").unwrap();
+        let check = format!("scatter check f requests --against {}", self.dev.api);
+        assert_eq!(self.attempt(&check).unwrap().1["succeeded"], 1);
     }
 
     fn cluster(&mut self) {

@@ -1,4 +1,6 @@
-//! `quorate scatter`: sends requests to a fan-out, and explains their results.
+//! `quorate scatter`: sends requests to a fan-out, and explains and checks their results.
+
+mod check;
 
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render, write_out};
@@ -15,7 +17,7 @@ use quorate_scatter_gather::pool::Reply;
 use quorate_scatter_gather::root::ENVELOPE;
 use serde::Serialize;
 use serde_json::Value;
-use std::io::Read as _;
+use std::io::{IsTerminal as _, Read as _};
 
 /// Send a request to all shards of a fan-out
 #[derive(Debug, Args)]
@@ -40,6 +42,7 @@ enum Command {
     #[command(after_help = "Example:
   quorate scatter explain search '{\"q\":\"raft\"}'")]
     Explain(Request),
+    Check(check::Check),
 }
 
 #[derive(Debug, Args)]
@@ -63,6 +66,12 @@ impl Scatter {
             Command::Query(request) => {
                 let reply = request.send(&self.client, false).await?;
                 write_out(&reply.body)?;
+                // Otherwise, the prompt of the shell would follow on the same line.
+                if std::io::stdout().is_terminal()
+                    && reply.body.last().is_some_and(|last| *last != b'\n')
+                {
+                    write_out(b"\n")?;
+                }
                 if header(&reply, "quorate-complete") == "true" {
                     return Ok(());
                 }
@@ -77,6 +86,7 @@ impl Scatter {
                 })?;
                 output.print(&Explanation(report))
             }
+            Command::Check(check) => Box::pin(check.run(&self.client, output)).await,
         }
     }
 }
@@ -91,9 +101,7 @@ impl Request {
         } else {
             self.body.into_bytes()
         };
-        let settings = Settings::load(Pattern::ScatterGather, &flags.values)?;
-        let server = settings.servers.0.first();
-        let server = server.ok_or_else(|| Failure::config("servers: no server is configured"))?;
+        let (settings, server) = root_settings(flags)?;
 
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -112,19 +120,20 @@ impl Request {
         }
         let path = format!("/v1/fanouts/{}/query", self.fanout);
         let request = (Method::POST, &*path);
-        let reply = rest::send(
-            &settings,
-            &server.to_string(),
-            request,
-            headers,
-            body.into(),
-        )
-        .await?;
+        let reply = rest::send(&settings, &server, request, headers, body.into()).await?;
         if header(&reply, "quorate-complete").is_empty() {
             return Err(rest::problem(&reply).into());
         }
         Ok(reply)
     }
+}
+
+/// Returns the settings and the URL of the root.
+fn root_settings(flags: &ClientFlags) -> Outcome<(Settings, String)> {
+    let settings = Settings::load(Pattern::ScatterGather, &flags.values)?;
+    let server = settings.servers.0.first().map(ToString::to_string);
+    let server = server.ok_or_else(|| Failure::config("servers: no server is configured"))?;
+    Ok((settings, server))
 }
 
 fn header<'a>(reply: &'a Reply, name: &str) -> &'a str {
