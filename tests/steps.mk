@@ -5,7 +5,7 @@
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
 ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-batch test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-batch-long test-images-long test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-batch-long test-images-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -143,6 +143,9 @@ test-images test-images-long: test-build-all
 
 test-python: test-build-all
 	tools/check-python-package.sh $(BIN)/quorate $(abspath $(TARGET))/python
+
+test-leaves: test-build-all
+	tools/check-leaves.sh $(BIN)/quorate
 
 test-openapi: test-build-all
 	tools/check-openapi.sh $(BIN)/quorate $(abspath $(TARGET))/schemathesis

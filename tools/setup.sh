@@ -40,6 +40,8 @@ if [ "$*" = full ]; then
     need cargo-fuzz tools/install-cargo-tool.sh cargo-fuzz "$(realpath -m "$target")/tools/cargo-fuzz"
     need SeaweedFS tools/install-conda.sh weed seaweedfs=4.18
     ! tests/kube/cluster check 2> /dev/null || need 'the packages of the test cluster' tests/kube/cluster install
+    need Meilisearch tools/install-conda.sh meilisearch meilisearch=1.5.1
+    need 'Datasette and the client of Meilisearch' tools/install-venv.sh "$target/leaves" tests/leaves/requirements.txt
     need schemathesis tools/install-venv.sh "$target/schemathesis" tests/openapi/requirements.txt
     need Prometheus tools/unpack-debian-program.sh prometheus prometheus
     need 'the Python packages for the metrics' tools/install-venv.sh "$target/observability/venv" tests/observability/requirements.txt
