@@ -72,27 +72,21 @@ class Meilisearch(Leaf):
         else:
             page = some(random, 0.7, hitsPerPage=[0, 1, 3, 7, 10, 50], page=[1, 2, 3, 4, 18, 20])
         words = [" ".join(random.choices(WORDS + NAMES, k=count)) for count in [1, 1, 2, 2, 3]]
-        return search(
-            random.choice(METHODS),
-            **page,
-            **some(
-                random,
-                0.6,
-                q=[*words, *random.sample(RARE_WORDS, 2), "gardn", "ki", '"small lamp"', "zzzz"],
-                sort=[random.sample(TERMS, random.randint(1, 3))],
-                facets=[["color"], ["price"], ["tags", "color"], ["*"]],
-            ),
-            **some(random, 0.3, filter=FILTERS, showRankingScore=[True]),
-            **some(
-                random,
-                0.1,
-                matchingStrategy=["all", "last"],
-                attributesToSearchOn=[["text"]],
-                attributesToHighlight=[["text"]],
-                attributesToCrop=[["text:2"]],
-                showMatchesPosition=[True],
-            ),
+        parameters = some(
+            random,
+            0.6,
+            q=[*words, *random.sample(RARE_WORDS, 2), "gardn", "ki", '"small lamp"', "zzzz"],
+            sort=[random.sample(TERMS, random.randint(1, 3))],
+            facets=[["color"], ["price"], ["tags", "color"], ["*"]],
         )
+        parameters |= some(random, 0.3, filter=FILTERS, showRankingScore=[True])
+        parameters |= some(random, 0.1, matchingStrategy=["all", "last"], attributesToSearchOn=[["text"]])
+        # With several words, showRankingScore can make Meilisearch mark more matches that have a typo.
+        if " " not in parameters.get("q", ""):
+            parameters |= some(
+                random, 0.2, attributesToHighlight=[["text"]], attributesToCrop=[["text:2"]], showMatchesPosition=[True]
+            )
+        return search(random.choice(METHODS), **page, **parameters)
 
     @staticmethod
     def walks() -> Iterator[list[Request]]:

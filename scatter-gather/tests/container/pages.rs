@@ -118,7 +118,7 @@ async fn a_tree_returns_the_page_or_fails() {
     let response = root.query("top", &JSON, BODY).await;
     assert_eq!(response.json(), undivided(8, &[8, 9, 10, 11]));
     let response = root
-        .query("top", &JSON, r#"{"offset":3,"sort":["down"]}"#)
+        .query("top", &JSON, r#"{"offset":3,"sort":"down"}"#)
         .await;
     assert_eq!(response.json(), undivided(3, &[26, 25]));
 

@@ -120,12 +120,14 @@ fn bodies_are_rewritten() {
         ),
     ] {
         let paged = fanout
-            .paged(&Method::POST, "take=9", &body.into())
+            .paged(&Method::POST, "q=9", &body.into())
             .unwrap()
             .unwrap();
         let got: Value = serde_json::from_slice(&paged.body).unwrap();
         assert_eq!(got, want, "{body}");
     }
+    let in_both = full.paged(&Method::POST, "take=9", &"{}".into());
+    assert!(in_both.unwrap_err().detail.contains("/take"));
     let exact = "[12345678901234567890123,1.50]";
     let (_, sent) = start(&full, &Request::new("", &format!(r#"{{"q":{exact}}}"#))).unwrap();
     assert!(
