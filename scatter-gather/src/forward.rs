@@ -39,6 +39,12 @@ pub(crate) fn is_reserved(name: &HeaderName) -> bool {
     is_hop_by_hop(name) || cgi_name(name).starts_with("quorate-")
 }
 
+/// Whether a path belongs to the container itself, and thus to no route.
+pub(crate) fn is_own_path(path: &str) -> bool {
+    let prefixes = ["/v1", "/ui/", "/quorate.", "/grpc.", "/openapi.json"];
+    path == "/ui" || prefixes.iter().any(|own| path.starts_with(own))
+}
+
 fn is_hop_by_hop(name: &HeaderName) -> bool {
     const HOP_BY_HOP: &[&str] = &[
         "connection",

@@ -4,14 +4,16 @@ use super::Api;
 use crate::application;
 use crate::forward;
 use crate::pool::Reply;
-use crate::root::{Answer, ENVELOPE, Envelope, Fanout, REJECTED, RequestSource, ScatterRequest};
+use crate::root::{
+    Answer, ENVELOPE, Envelope, Fanout, REJECTED, ROUTE, RequestSource, ScatterRequest,
+};
 use axum::extract::{FromRequest as _, Request, State};
 use axum::response::Response;
 use http::header::{
     ACCEPT, ALLOW, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue,
     WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode, Uri};
 use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::api::caller;
@@ -53,12 +55,31 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 async fn query(
     State(api): State<Api>,
     Path(fanout): Path<Name>,
-    request: Request,
+    mut request: Request,
 ) -> Result<Response, Error> {
+    let routed = parent_route(&request);
+    let changes_method = routed
+        .as_ref()
+        .is_some_and(|(method, _)| method != Method::POST);
+    if let Some((method, uri)) = routed
+        && !forward::is_own_path(uri.path())
+        && api
+            .root
+            .route(&method, uri.path())
+            .is_some_and(|own| *own.name() == fanout)
+    {
+        (*request.method_mut(), *request.uri_mut()) = (method, uri);
+        return Box::pin(route(State(api), request)).await;
+    }
     let caller = caller(request.extensions());
     let mut rejection = None;
     let ask = async {
         let fanout = api.root.fanout(&fanout)?;
+        if changes_method && fanout.spec().request.method.is_none() {
+            return Err(Error::invalid(
+                "the leaves would receive POST instead of the client's method: give the node the same routes, or set its request.method",
+            ));
+        }
         ask(
             &api,
             &fanout,
@@ -73,6 +94,17 @@ async fn query(
         .authorized("query", Role::Producer, (&fanout).into(), pin!(ask))
         .await;
     result.or_else(|error| rejection.as_deref().map(reject).ok_or(error))
+}
+
+/// Returns the request that the parent in a tree has received on one of its routes.
+fn parent_route(request: &Request) -> Option<(Method, Uri)> {
+    let route = std::str::from_utf8(request.headers().get(ROUTE)?.as_bytes()).ok()?;
+    let (method, path) = route.split_once(" /")?;
+    let query = request.uri().query().unwrap_or_default();
+    Some((
+        method.parse().ok()?,
+        format!("/{path}?{query}").parse().ok()?,
+    ))
 }
 
 /// Handles a path that is not one of the container's own.

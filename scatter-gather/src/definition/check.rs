@@ -296,9 +296,7 @@ impl FanoutSpec {
             if !plain || path.contains(['*', '?', '{', '}']) || route.path.len() > 1_024 {
                 return reject(&field, "write /path, or /prefix/* for everything below");
             }
-            let reserved = ["/v1", "/quorate.", "/grpc.", "/openapi.json"];
-            let is_page = path == "/ui" || path.starts_with("/ui/");
-            if is_page || reserved.iter().any(|own| path.starts_with(own)) {
+            if forward::is_own_path(path) {
                 return reject(
                     &field,
                     "the container uses this path itself: choose another one",

@@ -24,7 +24,7 @@ pub use keys::rendezvous;
 pub(crate) use keys::{KeyError, Keys};
 pub(crate) use page::Paged;
 pub use page::{
-    ConstantParameter, CountParameter, PageCount, PageSpec, RefusedParameter, SortParameter,
+    ConstantParameter, CountParameter, DerivedMember, PageSpec, RefusedParameter, SortParameter,
 };
 pub use policy::{PolicyOptions, PolicySpec};
 #[cfg(feature = "kubernetes")]

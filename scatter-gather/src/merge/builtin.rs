@@ -5,7 +5,7 @@ use super::count::Count;
 use super::document::Document;
 use super::each::Each;
 use super::first::First;
-use super::fold::{Fold, Limited};
+use super::fold::{Fold, Limited, Room};
 use super::frame::Role;
 use super::group_by::GroupBy;
 use super::histogram::Histogram;
@@ -29,13 +29,13 @@ impl Builtin {
     /// Returns `None` for a merge container.
     pub(super) fn new(spec: &MergeSpec) -> Option<Self> {
         Some(Self {
-            reads_json: spec.fold(None)?.reads_json(),
+            reads_json: spec.fold(None, 0)?.reads_json(),
             spec: spec.clone(),
         })
     }
 
     fn state(&self, merge_bytes: usize, page: Option<&Page>) -> Box<dyn MergeAccumulator> {
-        let fold = self.spec.fold(page);
+        let fold = self.spec.fold(page, merge_bytes);
         let fold = fold.expect("a Builtin is created only from a specification that has a fold");
         let dropped = page.map(|page| page.dropped.clone()).unwrap_or_default();
         Box::new(Limited {
@@ -77,39 +77,42 @@ struct Input<'a> {
 
 impl MergeSpec {
     /// Returns the initial state of the merger. Returns `None` for a merge container, which keeps its own state.
-    pub(super) fn fold(&self, page: Option<&Page>) -> Option<Box<dyn Fold>> {
-        let fold = self.part(self, page)?;
+    pub(super) fn fold(&self, page: Option<&Page>, merge_bytes: usize) -> Option<Box<dyn Fold>> {
+        let room = Room::new(merge_bytes);
+        let fold = self.part(self, page, room)?;
         if matches!(self, Self::Each(parts) if parts.iter().any(Self::is_first)) {
-            return Some(Box::new(Document::new(fold, Role::Kept, page)));
+            return Some(Box::new(Document::new(fold, Role::Kept, page, room)));
         }
         let mut inputs = self.parts().iter().filter_map(Self::input);
         if inputs.any(|input| input.source == input.result && input.result.has_index())
             || page.is_some_and(Page::is_described)
         {
-            return Some(Box::new(Document::new(fold, Role::Omitted, page)));
+            return Some(Box::new(Document::new(fold, Role::Omitted, page, room)));
         }
         Some(fold)
     }
 
-    fn part(&self, whole: &Self, page: Option<&Page>) -> Option<Box<dyn Fold>> {
+    fn part(&self, whole: &Self, page: Option<&Page>, room: Room) -> Option<Box<dyn Fold>> {
         let fold: Box<dyn Fold> = match self {
             Self::Concat(options) => Box::new(Concat::new(options.clone())),
             Self::TopK(options) => {
                 let page = page.filter(|_| whole.paged().any(|paged| paged == options));
-                Box::new(TopK::new(options.clone(), page))
+                let echo = page.and_then(|page| whole.echo_of_limit(page));
+                Box::new(TopK::new(options.clone(), page, echo.cloned()))
             }
             Self::Sum(options) => Box::new(SumFold::new(options.pointer.clone())),
             Self::Min(options) => Box::new(MinMax::new(options.pointer.clone(), Ordering::Less)),
             Self::Max(options) => Box::new(MinMax::new(options.pointer.clone(), Ordering::Greater)),
             Self::Count(options) => Box::new(Count::new(options.clone())),
             Self::Histogram(options) => Box::new(Histogram::new(options.clone())),
-            Self::GroupBy(options) => Box::new(GroupBy::new(options.clone())),
+            Self::GroupBy(options) => Box::new(GroupBy::new(options.clone(), room)),
             Self::Json(options) => Box::new(JsonMerge::new(*options)),
             Self::First(_) => Box::new(First::default()),
             Self::Majority(options) => Box::new(Majority::new(options.clone())),
             Self::Each(parts) => {
                 let parts = parts.iter().filter(|part| !part.is_first());
-                let parts: Option<Vec<_>> = parts.map(|part| part.part(whole, page)).collect();
+                let parts: Option<Vec<_>> =
+                    parts.map(|part| part.part(whole, page, room)).collect();
                 Box::new(Each { parts: parts? })
             }
             Self::Http(_) | Self::Grpc(_) => return None,
@@ -118,6 +121,20 @@ impl MergeSpec {
             Some(input) => Box::new(Optional::new(fold, input.source, input.result)),
             None => fold,
         })
+    }
+
+    /// Returns the member in which a leaf may repeat its limit, unless the definition has another use for it.
+    fn echo_of_limit<'a>(&self, page: &'a Page) -> Option<&'a Pointer> {
+        let echo = page.echoes.first()?;
+        let results = self
+            .parts()
+            .iter()
+            .filter_map(Self::input)
+            .map(|input| input.result);
+        let is_used = results
+            .chain(&page.dropped)
+            .any(|used| used.overlaps(&echo.pointer));
+        (echo.is_declared || !is_used).then_some(&echo.pointer)
     }
 
     fn is_first(&self) -> bool {
@@ -143,7 +160,7 @@ impl MergeSpec {
 
     /// Returns the JSON pointers at which the mergers write their results.
     pub(crate) fn result_pointers(&self) -> Vec<Pointer> {
-        let fold = self.fold(None);
+        let fold = self.fold(None, 0);
         fold.iter()
             .flat_map(|fold| fold.result_pointers())
             .cloned()

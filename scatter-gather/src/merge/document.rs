@@ -3,7 +3,7 @@
 //! A merger alone writes nested objects with nothing but its result. [`Document`] restores the arrays on the way, the members on
 //! which all shards agree, and those that describe the client's page.
 
-use super::fold::{Fold, Staged};
+use super::fold::{Fold, Room, Staged};
 use super::frame::{Frame, Role};
 use super::{MergeFailure, Merged, Page, Pointer, RejectedAnswer, ShardAnswer, json};
 use quorate_core::error::Error;
@@ -15,26 +15,32 @@ pub(super) struct Document {
     others: Role,
     page: Page,
     frame: Option<Frame>,
-    /// The lowest limit that a leaf has echoed in the place of a higher one.
-    capped_at: Option<usize>,
+    room: Room,
 }
 
 impl Document {
-    pub(super) fn new(fold: Box<dyn Fold>, others: Role, page: Option<&Page>) -> Self {
+    pub(super) fn new(fold: Box<dyn Fold>, others: Role, page: Option<&Page>, room: Room) -> Self {
         Self {
             fold,
             others,
             page: page.cloned().unwrap_or_else(|| Page::new(0, 0)),
             frame: None,
-            capped_at: None,
+            room,
         }
     }
 
     fn read(&self, answer: &ShardAnswer) -> Result<Frame, RejectedAnswer> {
-        let mut omitted = self.fold.result_pointers();
         let keeps_others = self.others == Role::Kept;
-        omitted.extend(self.page.pages.iter().map(|pages| &pages.pointer));
-        omitted.extend(self.page.dropped.iter().filter(|_| keeps_others));
+        let mut omitted = self.fold.result_pointers();
+        omitted.extend(
+            self.page
+                .pages
+                .iter()
+                .chain(&self.page.more)
+                .map(|derived| &derived.pointer),
+        );
+        let dropped = self.page.dropped.iter().filter(|_| keeps_others);
+        let dropped = dropped.map(|pointer| (pointer.tokens(), Role::Dropped));
         let echoes = self
             .page
             .echoes
@@ -44,21 +50,16 @@ impl Document {
         let omitted = omitted
             .iter()
             .map(|pointer| (pointer.tokens(), Role::Omitted));
-        let named: Vec<_> = omitted.chain(echoes).collect();
-        Frame::read(json::document(answer)?, &named, self.others)
+        let named: Vec<_> = omitted.chain(dropped).chain(echoes).collect();
+        let mut room = self.room;
+        Frame::read(json::document(answer)?, &named, self.others, &mut room)
     }
 
     fn write(&self, results: &Merged) -> Result<Merged, MergeFailure> {
-        if let Some(limit) = self.capped_at {
-            return Err(MergeFailure::NoResult(format!(
-                "a leaf has lowered the limit from {} to {limit}, so the page could lack elements: set page.max to {limit}",
-                self.page.end()
-            )));
-        }
         let mut frame = self.frame.clone().unwrap_or_default();
         for echo in &self.page.echoes {
             let tokens = echo.pointer.tokens();
-            if count(&frame, &echo.pointer).is_some_and(|it| echo.is_declared || it == echo.sent) {
+            if count(&frame, &echo.pointer).is_some_and(|it| echo.is_declared || it <= echo.sent) {
                 let is_string = frame.get(tokens).is_some_and(|text| text.starts_with('"'));
                 let quote = if is_string { "\"" } else { "" };
                 frame.set(tokens, &format!("{quote}{}{quote}", echo.asked));
@@ -79,6 +80,14 @@ impl Document {
                 size => total.div_ceil(size),
             };
             frame.set(pages.pointer.tokens(), &number.to_string());
+        }
+        if let Some(more) = &self.page.more
+            && let Some(total) = count(&frame, &more.total)
+        {
+            frame.set(
+                more.pointer.tokens(),
+                &(self.page.end() < total).to_string(),
+            );
         }
         Ok(Merged::json(frame.text()))
     }
@@ -109,17 +118,13 @@ impl Fold for Document {
 
     fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let mut frame = self.read(answer)?;
-        let limit = self.page.echoes.first().filter(|echo| echo.is_declared);
-        let limit =
-            limit.and_then(|echo| count(&frame, &echo.pointer).filter(|it| *it < echo.sent));
-        let capped_at = limit.into_iter().chain(self.capped_at).min();
         if let Some(kept) = &self.frame {
             frame.agree(kept);
         }
         let staged = self.fold.stage(answer)?;
-        let state = (&mut self.frame, &mut self.capped_at);
+        let state = &mut self.frame;
         Ok(Staged::new(staged.bytes + frame.bytes(), move || {
-            (*state.0, *state.1) = (Some(frame), capped_at);
+            *state = Some(frame);
             staged.commit();
         }))
     }

@@ -1,6 +1,6 @@
 //! Changes single members of JSON texts.
 
-use super::json::{follow, members, quoted};
+use super::json::{members, nearest, quoted};
 use super::pointer::{Pointer, index, wrap};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -8,11 +8,7 @@ use std::borrow::Cow;
 /// Returns a document with the JSON text `value` at `pointer`, and all other bytes unchanged. Missing objects are created.
 /// Returns `None` if the text is not JSON, or has another value in the place of such an object.
 pub(crate) fn with(text: &str, pointer: &Pointer, value: &str) -> Option<String> {
-    let tokens = pointer.tokens();
-    let (old, missing) = (0..=tokens.len()).rev().find_map(|depth| {
-        let (present, missing) = tokens.split_at(depth);
-        Some((follow(text, present).ok()??.get(), missing))
-    })?;
+    let (old, missing) = nearest(text, pointer.tokens())?;
     let mut new = wrap(missing, value);
     if !missing.is_empty() && old != "null" {
         let members = old.strip_prefix('{')?.strip_suffix('}')?;

@@ -56,6 +56,30 @@ impl<'a> Staged<'a> {
     }
 }
 
+/// The memory that is left while one answer is read. Its parsed parts can be many times larger than its text.
+#[derive(Clone, Copy)]
+pub(super) struct Room {
+    merge_bytes: usize,
+    used: usize,
+}
+
+impl Room {
+    pub(super) fn new(merge_bytes: usize) -> Self {
+        Self {
+            merge_bytes,
+            used: 0,
+        }
+    }
+
+    pub(super) fn take(&mut self, bytes: usize) -> Result<(), RejectedAnswer> {
+        self.used += bytes;
+        if self.used > self.merge_bytes {
+            return Err(RejectedAnswer::no_room(self.merge_bytes));
+        }
+        Ok(())
+    }
+}
+
 /// A merger with a memory limit, and with the last step of its result.
 pub(super) struct Limited {
     pub(super) fold: Box<dyn Fold>,

@@ -4,6 +4,7 @@
 //! Those other members are compared as a whole. Of two objects with counts, the part on which the shards happen to agree would
 //! be a wrong result.
 
+use super::fold::Room;
 use super::pointer::index;
 use super::{RejectedAnswer, json};
 use serde_json::value::RawValue;
@@ -19,6 +20,8 @@ const CONTAINER_BYTES: usize = 512;
 pub(super) enum Role {
     Kept,
     Omitted,
+    /// Omitted, by a pointer in which `*` stands for each name.
+    Dropped,
 }
 
 /// An object or an array. The names in an array are its indexes, and its absent elements are written as `null`.
@@ -42,19 +45,21 @@ impl Frame {
         container: &RawValue,
         named: &[(&[String], Role)],
         others: Role,
+        room: &mut Room,
     ) -> Result<Self, RejectedAnswer> {
         let malformed = |_| RejectedAnswer::malformed("the answer is not an object or an array");
+        room.take(CONTAINER_BYTES)?;
         let mut frame = Self::default();
         if container.get().starts_with('[') {
             let elements: Vec<&RawValue> =
                 serde_json::from_str(container.get()).map_err(malformed)?;
             frame.length = Some(elements.len());
             for (position, element) in elements.into_iter().enumerate() {
-                frame.read_member(position.to_string(), element, named, others)?;
+                frame.read_member(position.to_string(), element, named, others, room)?;
             }
         } else {
             for (name, value) in json::members(container).map_err(malformed)? {
-                frame.read_member(name, value, named, others)?;
+                frame.read_member(name, value, named, others, room)?;
             }
         }
         Ok(frame)
@@ -66,19 +71,26 @@ impl Frame {
         value: &RawValue,
         named: &[(&[String], Role)],
         others: Role,
+        room: &mut Room,
     ) -> Result<(), RejectedAnswer> {
-        let below = named
-            .iter()
-            .filter(|(tokens, _)| tokens.first() == Some(&name));
+        let below = named.iter().filter(|(tokens, role)| {
+            tokens
+                .first()
+                .is_some_and(|token| *token == name || *role == Role::Dropped && token == "*")
+        });
         let below: Vec<_> = below.map(|(tokens, role)| (&tokens[1..], *role)).collect();
-        if below.contains(&(&[], Role::Omitted)) {
+        if below
+            .iter()
+            .any(|(tokens, role)| tokens.is_empty() && *role != Role::Kept)
+        {
             return Ok(());
         }
         let leads_on = below.iter().any(|(tokens, _)| !tokens.is_empty());
         if leads_on && value.get().starts_with(['{', '[']) {
-            let inner = Box::new(Self::read(value, &below, others)?);
+            let inner = Box::new(Self::read(value, &below, others, room)?);
             self.members.insert(name, Member::Container(inner));
         } else if others == Role::Kept || below.contains(&(&[], Role::Kept)) {
+            room.take(MEMBER_BYTES + name.len() + value.get().len())?;
             self.members.insert(name, Member::Value(value.get().into()));
         }
         Ok(())
@@ -92,7 +104,7 @@ impl Frame {
             .retain(|name, own| match (own, other.members.get(name)) {
                 (Member::Value(own), Some(Member::Value(other))) if is_equal(own, other) => {
                     // Equal values can have different texts.
-                    if *other < *own {
+                    if (other.len(), other) < (own.len(), own) {
                         own.clone_from(other);
                     }
                     true

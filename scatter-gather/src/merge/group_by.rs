@@ -6,7 +6,7 @@
 //! the limit is rejected. A dropped group is never kept again, because `groups_max` names already sort before it. Therefore the
 //! sums of the kept groups are exact.
 
-use super::fold::{Fold, Staged};
+use super::fold::{Fold, Room, Staged};
 use super::groups::{self, Group, Groups, Name};
 use super::number::Sum;
 use super::sum;
@@ -73,6 +73,7 @@ impl GroupByOptions {
 /// The state of `group_by`.
 pub(super) struct GroupBy {
     options: GroupByOptions,
+    room: Room,
     groups: Groups,
     other: Sum,
     bytes: usize,
@@ -89,9 +90,10 @@ struct Change {
 }
 
 impl GroupBy {
-    pub(super) fn new(options: GroupByOptions) -> Self {
+    pub(super) fn new(options: GroupByOptions, room: Room) -> Self {
         Self {
             options,
+            room,
             groups: Groups::new(),
             other: Sum::default(),
             bytes: 0,
@@ -105,21 +107,16 @@ impl GroupBy {
             key,
             value,
             other,
-            groups_max,
             ..
         } = &self.options;
-        let mut given = Groups::new();
+        let (mut given, mut room) = (Groups::new(), self.room);
         if let (Some(key), Some(value)) = (key, value) {
             for element in json::elements(answer, pointer)? {
-                let (name, mut group) = groups::read_element(element, key, value)?;
+                let (name, mut group) = groups::read_element(element, key, value, &mut room)?;
                 if let Some(earlier) = given.get(&name) {
                     group.add(earlier)?;
                 }
                 given.insert(name, group);
-                // `limit` rejects this answer, so the other groups need no memory.
-                if given.len() > *groups_max && other.is_none() {
-                    break;
-                }
             }
             return Ok(given);
         }
@@ -128,6 +125,7 @@ impl GroupBy {
             pointer,
             &Arc::default(),
             &mut given,
+            &mut room,
         )?;
         if other.is_some() && given.keys().any(|name| !name.parents.is_empty()) {
             return Err(RejectedAnswer::malformed(format!(
@@ -208,6 +206,10 @@ impl GroupBy {
         } = &self.options;
         let by_sum = value.is_some() && *order_by != Some(GroupOrder::Key);
         let mut all: Vec<(&Name, &Group)> = self.groups.iter().collect();
+        if top < all.len() && all.iter().any(|(name, _)| !name.parents.is_empty()) {
+            // `top` must not hide a conflict that an inner node would report.
+            groups::write_object(&all)?;
+        }
         let (mut kept, mut other) = (Vec::new(), self.other.clone());
         for siblings in all.chunk_by_mut(|(a, _), (b, _)| a.parents == b.parents) {
             if by_sum || siblings.len() > top {
@@ -302,7 +304,7 @@ mod tests {
     #[test]
     fn an_answer_stages_only_its_own_groups() {
         let options = serde_json::json!({"pointer": "", "groups_max": 1_000, "other": "/other"});
-        let mut merger = GroupBy::new(serde_json::from_value(options).unwrap());
+        let mut merger = GroupBy::new(serde_json::from_value(options).unwrap(), Room::new(0));
         let answer = |groups: serde_json::Value| ShardAnswer {
             shard: "0".into(),
             index: 0,

@@ -1,5 +1,6 @@
 //! Reads and writes the groups of `group_by`: the members of objects, which can be nested, or the elements of a list.
 
+use super::fold::Room;
 use super::frame::{Frame, Role};
 use super::number::Sum;
 use super::sort::Comparable;
@@ -79,6 +80,7 @@ pub(super) fn read_object(
     pointer: &Pointer,
     parents: &Arc<[String]>,
     groups: &mut Groups,
+    room: &mut Room,
 ) -> Result<(), RejectedAnswer> {
     if parents.len() > json::LEVELS_MAX
         || parents.iter().map(String::len).sum::<usize>() > PARENTS_BYTES_MAX
@@ -90,6 +92,10 @@ pub(super) fn read_object(
     }
     let what = "an object of numbers; a list of groups needs the options key and value";
     let members: BTreeMap<Box<str>, &RawValue> = json::read(object, what, pointer)?;
+    if !parents.is_empty() {
+        let names = size_of_val(&**parents) + parents.iter().map(String::len).sum::<usize>();
+        room.take((GROUP_BYTES + names) * members.len().max(1))?;
+    }
     let name = |key| Name {
         parents: Arc::clone(parents),
         key,
@@ -100,7 +106,7 @@ pub(super) fn read_object(
     for (key, value) in members {
         if value.get().starts_with('{') {
             let parents = parents.iter().cloned().chain([key.into()]).collect();
-            read_object(value, pointer, &parents, groups)?;
+            read_object(value, pointer, &parents, groups, room)?;
         } else {
             groups.insert(name(Comparable::Text(key)), Group::read(value, pointer)?);
         }
@@ -113,6 +119,7 @@ pub(super) fn read_element(
     element: &RawValue,
     key: &Pointer,
     value: &Pointer,
+    room: &mut Room,
 ) -> Result<(Name, Group), RejectedAnswer> {
     let part = |pointer: &Pointer| {
         json::at(element.get(), pointer)?.ok_or_else(|| {
@@ -125,7 +132,7 @@ pub(super) fn read_element(
     };
     let mut group = Group::read(part(value)?, value)?;
     let named = [(key.tokens(), Role::Kept), (value.tokens(), Role::Omitted)];
-    group.frame = Some(Box::new(Frame::read(element, &named, Role::Kept)?));
+    group.frame = Some(Box::new(Frame::read(element, &named, Role::Kept, room)?));
     Ok((name, group))
 }
 

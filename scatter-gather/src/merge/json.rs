@@ -40,11 +40,18 @@ pub(crate) fn at<'a>(
     follow(text, pointer.tokens())
 }
 
-/// See [`at`].
-pub(super) fn follow<'a>(
+/// Returns the last value that exists on the way of these tokens, and the tokens after it. Returns `None` if the text is not JSON.
+pub(super) fn nearest<'a, 't>(
     text: &'a str,
-    tokens: &[String],
-) -> Result<Option<&'a RawValue>, RejectedAnswer> {
+    tokens: &'t [String],
+) -> Option<(&'a str, &'t [String])> {
+    (0..=tokens.len()).rev().find_map(|depth| {
+        let (present, missing) = tokens.split_at(depth);
+        Some((follow(text, present).ok()??.get(), missing))
+    })
+}
+
+fn follow<'a>(text: &'a str, tokens: &[String]) -> Result<Option<&'a RawValue>, RejectedAnswer> {
     let mut reader = serde_json::Deserializer::from_str(text);
     let found = Descend(tokens).deserialize(&mut reader);
     match found.and_then(|found| reader.end().map(|()| found)) {

@@ -167,11 +167,15 @@ pub enum MergeFailure {
     /// A merge container failed.
     #[error("{0}")]
     External(String),
+    /// The request of the client is too large for a merge container.
+    #[error("{0}")]
+    RequestTooLarge(String),
 }
 
 impl From<MergeFailure> for Error {
     fn from(failure: MergeFailure) -> Self {
         let code = match failure {
+            MergeFailure::RequestTooLarge(_) => Code::TooLarge,
             MergeFailure::Timeout(_) => Code::DeadlineExceeded,
             MergeFailure::NoResult(_) | MergeFailure::External(_) => Code::InsufficientShards,
         };

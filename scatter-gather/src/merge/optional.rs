@@ -1,6 +1,7 @@
 //! The option `optional` of mergers. Servers omit their statistics if nothing matches, and their facets if none were requested.
 
 use super::fold::{Fold, Staged};
+use super::pointer::index;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use quorate_core::error::Error;
 
@@ -14,11 +15,31 @@ pub(super) enum Presence {
 
 impl Presence {
     pub(super) fn of(answer: &ShardAnswer, pointer: &Pointer) -> Result<Self, RejectedAnswer> {
-        Ok(match json::find(answer, pointer)? {
-            None => Self::Absent,
-            Some(value) if value.get() == "null" => Self::Null,
-            Some(_) => Self::Value,
-        })
+        if let Some(value) = json::find(answer, pointer)? {
+            return Ok(if value.get() == "null" {
+                Self::Null
+            } else {
+                Self::Value
+            });
+        }
+        let (text, tokens) = (json::text(&answer.body)?, pointer.tokens());
+        let (around, depth) = match tokens {
+            [] | [_] => (text.trim(), 0),
+            [parents @ .., _] => json::nearest(text, parents)
+                .map_or(("", 0), |(value, missing)| {
+                    (value, parents.len() - missing.len())
+                }),
+        };
+        // PHP writes an empty object as `[]`.
+        let could_have_it = matches!(around, "null" | "[]")
+            || around.starts_with('{')
+            || around.starts_with('[') && index(&tokens[depth]).is_some();
+        if could_have_it {
+            return Ok(Self::Absent);
+        }
+        Err(RejectedAnswer::malformed(format!(
+            "the answer has a value of another type on the way to {pointer}"
+        )))
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a merger knows of the client's request.
 
 use super::{Pointer, SortField};
-use crate::definition::PageCount;
+use crate::definition::DerivedMember;
 use bytes::Bytes;
 use http::{HeaderMap, Method};
 
@@ -32,18 +32,19 @@ pub struct Page {
     pub limit: usize,
     /// The client's order. If it is empty, that of the merger applies.
     pub(crate) order: Vec<SortField>,
-    /// The echo of the limit, followed by that of the offset or the page number.
+    /// The echo of the limit, followed by those of the offset and the page number.
     pub(crate) echoes: Vec<Echo>,
     /// The members that describe only the page of a leaf.
     pub(crate) dropped: Vec<Pointer>,
-    pub(crate) pages: Option<PageCount>,
+    pub(crate) pages: Option<DerivedMember>,
+    pub(crate) more: Option<DerivedMember>,
 }
 
 /// A member in which a leaf repeats a parameter of its request.
 #[derive(Clone, Debug)]
 pub(crate) struct Echo {
     pub(crate) pointer: Pointer,
-    /// Whether the definition names the member. Otherwise, it is an echo only if it has the value `sent`.
+    /// Whether the definition names the member. Otherwise, it is an echo only if its value is at most `sent`.
     pub(crate) is_declared: bool,
     /// The value that the leaves receive.
     pub(crate) sent: usize,
@@ -61,6 +62,7 @@ impl Page {
             echoes: Vec::new(),
             dropped: Vec::new(),
             pages: None,
+            more: None,
         }
     }
 
@@ -71,6 +73,8 @@ impl Page {
 
     /// Whether the definition names members of the result that describe the page.
     pub(super) fn is_described(&self) -> bool {
-        self.pages.is_some() || self.echoes.iter().any(|echo| echo.is_declared)
+        self.pages.is_some()
+            || self.more.is_some()
+            || self.echoes.iter().any(|echo| echo.is_declared)
     }
 }

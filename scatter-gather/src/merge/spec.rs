@@ -187,7 +187,7 @@ impl MergeSpec {
                 "merge.each: the list contains each, http or grpc, which cannot be nested; list only other mergers",
             ));
         }
-        self.fold(page).map_or(Ok(()), |fold| fold.check())
+        self.fold(page, 0).map_or(Ok(()), |fold| fold.check())
     }
 
     /// Returns the mergers of `each`, or this merger.

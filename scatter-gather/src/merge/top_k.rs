@@ -65,6 +65,10 @@ pub(super) struct TopK {
     /// The whole order, which has at least one field.
     fields: Vec<SortField>,
     is_paged: bool,
+    /// The member in which a leaf may repeat its limit.
+    echo: Option<Pointer>,
+    /// The lowest limit at which a leaf has cut its array, although the page needs more.
+    capped_at: Option<usize>,
     types: Types,
     /// The elements, the best first.
     kept: Vec<Entry>,
@@ -133,7 +137,11 @@ impl Types {
 }
 
 impl TopK {
-    pub(super) fn new(mut options: TopKOptions, page: Option<&Page>) -> Self {
+    pub(super) fn new(
+        mut options: TopKOptions,
+        page: Option<&Page>,
+        echo: Option<Pointer>,
+    ) -> Self {
         let mut fields = Vec::new();
         if let Some(page) = page {
             (options.offset, options.k) = (page.offset, page.limit);
@@ -152,6 +160,8 @@ impl TopK {
             options,
             fields,
             is_paged: page.is_some(),
+            echo,
+            capped_at: None,
             types: Types::default(),
             kept: Vec::new(),
         }
@@ -184,10 +194,10 @@ impl TopK {
     /// Returns the elements of an answer that may be among the best, with their texts, and records the types of all scores.
     fn read<'a>(
         &self,
-        answer: &'a ShardAnswer,
+        elements: Vec<&'a RawValue>,
+        index: u32,
         types: &mut Types,
     ) -> Result<Vec<(Rank, &'a str)>, RejectedAnswer> {
-        let elements = json::elements(answer, &self.options.pointer)?;
         let full = self.kept.len() == self.capacity();
         let worst = self.kept.last().filter(|_| full);
         let is_candidate = |(rank, _): &(Rank, &str)| {
@@ -202,7 +212,7 @@ impl TopK {
                 further: further.collect::<Result<_, _>>()?,
                 key: self.key(element)?,
                 behind: None,
-                index: answer.index,
+                index,
                 position,
             };
             types.add(&rank);
@@ -247,6 +257,16 @@ impl TopK {
         }
     }
 
+    /// Returns the limit that a leaf has echoed, if that has cut its array of `length` elements before the end of the page.
+    fn cap(&self, answer: &ShardAnswer, length: usize) -> Result<Option<usize>, RejectedAnswer> {
+        let Some(echo) = self.echo.as_ref().filter(|_| length < self.capacity()) else {
+            return Ok(None);
+        };
+        let limit =
+            json::find(answer, echo)?.and_then(|limit| json::unquoted(limit).get().parse().ok());
+        Ok(limit.filter(|limit| *limit == length))
+    }
+
     fn key(&self, element: &RawValue) -> Result<Comparable, RejectedAnswer> {
         let Some(pointer) = &self.options.key else {
             return Ok(Comparable::Null);
@@ -262,6 +282,13 @@ impl TopK {
     }
 
     fn write(&self, entries: &[Entry]) -> Result<Merged, MergeFailure> {
+        if let (Some(limit), Some(echo)) = (self.capped_at, &self.echo) {
+            return Err(MergeFailure::NoResult(format!(
+                "a leaf has lowered the limit from {} to {limit}, so the page could lack elements: set page.max to {limit}. \
+                 If {echo} is not the leaf's limit, name it in page.drop",
+                self.capacity()
+            )));
+        }
         self.types
             .check(&self.fields)
             .map_err(MergeFailure::NoResult)?;
@@ -303,7 +330,9 @@ impl Fold for TopK {
 
     fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let mut types = Types::default();
-        let new = self.read(answer, &mut types)?;
+        let elements = json::elements(answer, &self.options.pointer)?;
+        let cap = self.cap(answer, elements.len())?;
+        let new = self.read(elements, answer.index, &mut types)?;
         let kept = self.kept.iter().map(|entry| (&entry.rank, &*entry.element));
         let all = kept.chain(new.iter().map(|(rank, element)| (rank, *element)));
         let mut all: Vec<_> = all.enumerate().collect();
@@ -318,6 +347,7 @@ impl Fold for TopK {
         let bytes = sizes.sum();
         let page: Vec<usize> = all.into_iter().map(|(at, _)| at).collect();
         Ok(Staged::new(bytes, move || {
+            self.capped_at = self.capped_at.into_iter().chain(cap).min();
             self.types.numbers |= types.numbers;
             self.types.texts |= types.texts;
             let mut old: Vec<_> = self.kept.drain(..).map(Some).collect();

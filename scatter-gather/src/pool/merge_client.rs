@@ -66,7 +66,7 @@ impl MergeClient {
             (true, false) => request_line(content_type, request.body),
         };
         if body.len() > merge_bytes {
-            return Err(MergeFailure::NoResult(format!(
+            return Err(MergeFailure::RequestTooLarge(format!(
                 "the body of the request needs more than merge_bytes ({merge_bytes}): send less, or raise it"
             )));
         }

@@ -73,7 +73,7 @@ impl RequestParts {
             .sum();
         let is_required = self.body || !self.named.is_empty() || request.page.is_some();
         if is_required && bytes > REQUIRED_BYTES_MAX {
-            return Err(MergeFailure::NoResult(format!(
+            return Err(MergeFailure::RequestTooLarge(format!(
                 "the path, the query and the named headers are over {REQUIRED_BYTES_MAX} bytes, which is the limit \
                  for a merge container: send long values in the body"
             )));

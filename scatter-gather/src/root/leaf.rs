@@ -27,6 +27,11 @@ use std::time::Duration;
 /// The content type of an answer with its report.
 pub const ENVELOPE: &str = "application/vnd.quorate.answer+json";
 
+/// The method and the path of a route, for an inner node that is called by the name of its fan-out.
+pub(crate) const ROUTE: HeaderName = HeaderName::from_static("quorate-route");
+/// Shows an inner node that its parent has `page`.
+pub(super) const PAGED: HeaderName = HeaderName::from_static("quorate-paged");
+
 const COMPLETE: HeaderName = HeaderName::from_static("quorate-complete");
 
 /// The common part of all calls of a request.
@@ -159,6 +164,11 @@ impl<'a> Outgoing<'a> {
         let path = match &template.path {
             Some(template) => format!("{base}{}", template.path(&values)),
             None if routes_to_node && is_query_path(base) => {
+                if let Ok(route) =
+                    HeaderValue::try_from(format!("{} {}", call.method, request.path))
+                {
+                    Arc::make_mut(&mut call.headers).insert(ROUTE, route);
+                }
                 call.method = Method::POST;
                 with_query(base, self.query)
             }
@@ -253,6 +263,9 @@ fn headers(fanout: &Fanout, request: &ScatterRequest, drops_body: bool) -> Heade
     }
     headers.insert(ACCEPT, HeaderValue::from_static(ENVELOPE));
     headers.insert("quorate-nested", HeaderValue::from_static("1"));
+    if fanout.spec().page.is_some() {
+        headers.insert(PAGED, HeaderValue::from_static("1"));
+    }
     if !request.may_hedge {
         headers.insert("quorate-hedge-budget", HeaderValue::from_static("0"));
     }
@@ -338,7 +351,7 @@ fn describe_status(leaves: LeafKind, reply: &Reply) -> String {
         // The pool has written the gRPC status and its message into the body.
         return String::from_utf8_lossy(&reply.body).into_owned();
     }
-    if leaves == LeafKind::Nodes && Reason::of_status(status).is_rejection() {
+    if leaves == LeafKind::Nodes {
         if reply.headers.contains_key(REJECTED) {
             return format!("the leaves of the node returned {status}");
         }

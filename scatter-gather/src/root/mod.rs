@@ -19,6 +19,8 @@ pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};
 pub use fanout::{Fanout, ShardView, TargetsView};
 pub use leaf::ENVELOPE;
 #[cfg(feature = "server")]
+pub(crate) use leaf::ROUTE;
+#[cfg(feature = "server")]
 pub(crate) use rejection::REJECTED;
 pub use request::ScatterRequest;
 #[cfg(feature = "server")]

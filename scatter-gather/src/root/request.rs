@@ -1,6 +1,7 @@
 //! A request to a fan-out.
 
 use super::fanout::Fanout;
+use super::leaf::PAGED;
 use crate::definition::{Paged, TIMEOUT_MS_MAX};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -161,10 +162,9 @@ impl ScatterRequest {
     /// Returns the page and the request for the leaves, if the definition has `page`.
     pub(super) fn paged(&self, fanout: &Fanout) -> Result<Option<Paged>, Error> {
         let paged = fanout.spec().paged(&self.method, &self.query, &self.body)?;
-        // A parent with `page` always asks for the first page.
-        if self.nested && paged.as_ref().is_some_and(|paged| paged.page.offset > 0) {
+        if self.nested && paged.is_some() && !self.headers.contains_key(PAGED) {
             return Err(Error::invalid(
-                "page: only the top of a tree can skip elements: give the parent the same page and merger",
+                "page: the parent would not follow the client's page: give the parent the same page and merger",
             ));
         }
         Ok(paged)

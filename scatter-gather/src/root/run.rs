@@ -300,7 +300,7 @@ impl GatherHandler for Run<'_> {
         self.answer = None;
         let detail = match reason {
             Reason::Overlap => {
-                "the node covers a leaf that is already covered, or the map of this fan-out"
+                "the node covers a leaf that is already covered, or the map of this fan-out; each level of a tree needs its own name or map"
             }
             Reason::MapVersion => "the node uses another version of a map than a merged answer",
             Reason::TooLarge => "the answers of the nodes list too many leaves",

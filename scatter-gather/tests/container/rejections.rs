@@ -155,7 +155,9 @@ async fn a_tree_passes_up_only_the_rejections_of_its_leaves() {
     let root = Container::root().await;
     for name in ["a", "b"] {
         let leaf = rejecting(404, name).await;
-        root.define(name, &node(&[leaf.url(), leaf.url()])).await;
+        let mut node = node(&[leaf.url(), leaf.url()]);
+        node["request"] = value!({"method": "GET"});
+        root.define(name, &node).await;
     }
     let url = |name: &str| root.url(&format!("/v1/fanouts/{name}/query"));
     let more = value!({"leaves": "nodes"});

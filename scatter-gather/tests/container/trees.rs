@@ -181,8 +181,8 @@ async fn a_route_leads_through_a_tree() {
     node.define("node", &definition).await;
     definition["leaves"] = value!("nodes");
     for (base, method, line, body) in [
-        ("/v1/fanouts/node/query", "GET", "POST /?q=1 ", ""),
-        ("/v1/fanouts/node/query", "PUT", "POST /?q=1 ", "{}"),
+        ("/v1/fanouts/node/query", "GET", "GET /search?q=1 ", ""),
+        ("/v1/fanouts/node/query", "PUT", "PUT /search?q=1 ", "{}"),
         ("", "GET", "GET /search?q=1 ", ""),
         ("", "PUT", "PUT /search?q=1 ", "{}"),
     ] {
@@ -193,6 +193,14 @@ async fn a_route_leads_through_a_tree() {
         assert!(seen.starts_with(line), "{seen}");
         assert_eq!(seen.split_once("\r\n\r\n").unwrap().1, body);
     }
+    // Without the route, a node must not turn a GET into a POST.
+    node.define("node", &over(&[&leaf], &value!("concat")))
+        .await;
+    definition["shards"][0]["replicas"] = value!([node.url("/v1/fanouts/node/query")]);
+    root.define("top", &definition).await;
+    let refused = root.get("/search").await;
+    assert_eq!(refused.status, 502);
+    assert!(refused.text().contains("same routes"), "{}", refused.text());
 }
 
 /// Proves that a tree refuses a page which one of its levels would cut wrongly, and that the node stays healthy.
@@ -201,11 +209,12 @@ async fn all_levels_need_the_page() {
     let root = Container::root().await;
     let leaf = Leaf::start(json(&value!({"hits": [{"n": 3}, {"n": 2}, {"n": 1}]}))).await;
     let merge = value!({"top_k": {"pointer": "/hits", "score": "/n", "order": "desc", "k": 2}});
-    let plain = over(&[&leaf], &merge);
+    let mut plain = over(&[&leaf], &merge);
+    plain["request"] = value!({"method": "GET"});
     let mut paged = plain.clone();
     paged["page"] = value!({"limit": {"query": "limit"}, "offset": {"query": "offset"}});
     for (top, node, status, text) in [
-        (&paged, &paged, 200, r#"{"hits":[{"n":1}]}"#),
+        (&paged, &paged, 200, r#"{"hits":[{"n":3},{"n":2},{"n":1}]}"#),
         (&paged, &plain, 502, "give the node the same page"),
         (&plain, &paged, 502, "give the parent the same page"),
     ] {
@@ -215,7 +224,7 @@ async fn all_levels_need_the_page() {
         top["shards"][0]["replicas"] = value!([root.url("/v1/fanouts/node/query")]);
         root.define("node", node).await;
         root.define("top", &top).await;
-        let response = root.get("/search?offset=2&limit=1").await;
+        let response = root.get("/search?limit=3").await;
         assert_eq!(response.status, status, "{}", response.text());
         assert!(response.text().contains(text), "{}", response.text());
         let targets = root.get("/v1/fanouts/top/targets").await.json();

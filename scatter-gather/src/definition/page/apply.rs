@@ -33,6 +33,8 @@ struct Window<'a> {
     length: Count<'a>,
     /// `offset` or `number`.
     start: Option<Count<'a>>,
+    /// The other of these two, which a leaf may derive and echo.
+    other: Option<Count<'a>>,
     is_numbered: bool,
 }
 
@@ -50,7 +52,7 @@ impl FanoutSpec {
         let Some(spec) = &self.page else {
             return Ok(None);
         };
-        let mut request = Parameters::new(query, body);
+        let mut request = Parameters::new(query, body, self.forwards_body(method));
         for place in spec
             .refuse
             .iter()
@@ -61,17 +63,10 @@ impl FanoutSpec {
             }
         }
         let window = spec.window(&request)?;
-        let mut counts = std::iter::once(window.length).chain(window.start);
-        if let Some(count) = counts.find(|count| matches!(count.place, Place::Body(_)))
-            && !self.forwards_body(method)
-        {
-            return Err(count.place.refusal(format!(
-                "the leaves receive no body with {method}: use POST"
-            )));
-        }
         let k = self.merge.paged().map(|options| options.k).find(|k| *k > 0);
         let mut page = window.apply(&mut request, spec.limit.default.or(k), spec.max)?;
         page.order = spec.order(&request)?;
+        page.more.clone_from(&spec.more);
         page.dropped.clone_from(&spec.drop);
         if window.is_numbered || spec.size.is_none() {
             page.pages.clone_from(&spec.pages);
@@ -140,6 +135,7 @@ impl PageSpec {
         Ok(Window {
             length: size.filter(|_| is_numbered).unwrap_or(limit),
             start: if is_numbered { number } else { offset },
+            other: if is_numbered { offset } else { number },
             is_numbered,
         })
     }
@@ -178,6 +174,13 @@ impl Window<'_> {
         }
         page.echoes
             .insert(0, length.replace(request, limit, page.end())?);
+        if let Some(other) = self.other {
+            let first = other.spec.default.unwrap_or(1);
+            page.echoes.push(match self.is_numbered {
+                true => other.echo(page.offset, 0),
+                false => other.echo(first + page.offset / limit.max(1), first),
+            });
+        }
         Ok(page)
     }
 }
@@ -192,16 +195,20 @@ impl<'a> Count<'a> {
     /// Sets the value for the leaves, and returns where the result has to show that of the client.
     fn replace(self, request: &mut Parameters, asked: usize, sent: usize) -> Result<Echo, Error> {
         request.set(self.place, &sent.into())?;
+        Ok(self.echo(asked, sent))
+    }
+
+    fn echo(self, asked: usize, sent: usize) -> Echo {
         let pointer = match (self.spec.echo.as_ref(), self.place) {
             (Some(pointer), _) | (None, Place::Body(pointer)) => pointer.clone(),
             (None, Place::Query(name)) => Pointer::member(name),
         };
-        Ok(Echo {
+        Echo {
             pointer,
             is_declared: self.spec.echo.is_some(),
             sent,
             asked,
-        })
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Validates the member `page` of a definition.
 
 use super::parameters::{Place, Places};
-use super::{CountParameter, PageSpec};
+use super::{CountParameter, DerivedMember, PageSpec};
 use crate::definition::check::{cut, reject, within};
 use crate::definition::{FanoutSpec, Template};
 use crate::merge::{FIELDS_MAX, KEPT_MAX, MergeSpec, Pointer};
@@ -79,15 +79,18 @@ impl PageSpec {
         let echoes = self
             .counts()
             .filter_map(|(field, count)| Some((format!("{field}.echo"), count.echo.as_ref()?)));
-        let pages = self
-            .pages
+        let derived = [("page.pages", &self.pages), ("page.more", &self.more)];
+        let derived = derived
             .iter()
-            .map(|pages| ("page.pages".to_owned(), &pages.pointer));
+            .filter_map(|(field, member)| Some((*field, member.as_ref()?)));
+        let written = derived
+            .clone()
+            .map(|(field, member)| (field.to_owned(), &member.pointer));
         let dropped = self
             .drop
             .iter()
             .map(|pointer| ("page.drop".to_owned(), pointer));
-        let mut members = echoes.chain(pages).chain(dropped);
+        let mut members = echoes.chain(written).chain(dropped);
         let Some(merge) = builtin else {
             return members.next().map_or(Ok(()), |(field, _)| {
                 reject(&field, "your merger writes the whole result: leave it out")
@@ -111,7 +114,7 @@ impl PageSpec {
         let results = merge.result_pointers();
         for (field, pointer) in members {
             let collides = |result: &&Pointer| match &*field {
-                "page.drop" => result.tokens().starts_with(pointer.tokens()),
+                "page.drop" => drops(pointer, result),
                 _ => result.overlaps(pointer),
             };
             if let Some(result) = results.iter().find(collides) {
@@ -123,16 +126,15 @@ impl PageSpec {
                 );
             }
         }
-        match &self.pages {
-            Some(pages) if !results.contains(&pages.total) => reject(
-                "page.pages.total",
-                format!(
-                    "no merger has a result at {}: add a sum to each",
-                    pages.total
-                ),
-            ),
-            _ => Ok(()),
+        for (field, DerivedMember { total, .. }) in derived {
+            if !results.contains(total) {
+                return reject(
+                    &format!("{field}.total"),
+                    format!("no merger has a result at {total}: add a sum to each"),
+                );
+            }
         }
+        Ok(())
     }
 
     fn counts(&self) -> impl Iterator<Item = (&'static str, &CountParameter)> {
@@ -145,6 +147,16 @@ impl PageSpec {
         all.into_iter()
             .filter_map(|(field, count)| Some((field, count?)))
     }
+}
+
+/// Whether an entry of `drop` would remove a whole result.
+fn drops(entry: &Pointer, result: &Pointer) -> bool {
+    let (entry, result) = (entry.tokens(), result.tokens());
+    entry.len() <= result.len()
+        && entry
+            .iter()
+            .zip(result)
+            .all(|(token, name)| token == "*" || token == name)
 }
 
 /// Rejects a parameter that has no place of its own.

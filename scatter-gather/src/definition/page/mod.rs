@@ -34,7 +34,10 @@ pub struct PageSpec {
     pub size: Option<CountParameter>,
     /// Where the result has the number of pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pages: Option<PageCount>,
+    pub pages: Option<DerivedMember>,
+    /// Where the result says with `true` or `false` whether elements follow the page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub more: Option<DerivedMember>,
     /// The maximum sum of the offset and the limit. It must be within the leaves' own limit.
     #[serde(default = "PageSpec::max")]
     pub max: usize,
@@ -142,13 +145,13 @@ pub struct RefusedParameter {
     pub body: Option<Pointer>,
 }
 
-/// The number of pages in a result.
+/// A member of the result that follows from the page and the number of all elements.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
-pub struct PageCount {
-    /// The JSON pointer to the number of pages.
+pub struct DerivedMember {
+    /// The JSON pointer to the member.
     pub pointer: Pointer,
     /// The JSON pointer to the number of all elements, which a merger adds up.
     pub total: Pointer,

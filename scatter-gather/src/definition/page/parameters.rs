@@ -83,14 +83,17 @@ pub(super) struct Parameters {
     pub(super) body: Bytes,
     /// Whether the client has sent a body.
     has_body: bool,
+    /// Whether the leaves receive the body.
+    forwards_body: bool,
 }
 
 impl Parameters {
-    pub(super) fn new(query: &str, body: &Bytes) -> Self {
+    pub(super) fn new(query: &str, body: &Bytes, forwards_body: bool) -> Self {
         Self {
             query: query.to_owned(),
             body: body.clone(),
             has_body: !body.is_empty(),
+            forwards_body,
         }
     }
 
@@ -102,7 +105,7 @@ impl Parameters {
                 if self.has_body && self.has(Place::Query(name))? =>
             {
                 Err(Place::Query(name).refusal(format!(
-                    "this request has a body: send the value there, at {pointer}"
+                    "this request has a body: send the value there as JSON, at {pointer}"
                 )))
             }
             Places(_, Some(pointer)) if self.has_body => Ok(Place::Body(pointer)),
@@ -116,7 +119,7 @@ impl Parameters {
     /// Whether the request has a value at this place.
     pub(super) fn has(&self, place: Place<'_>) -> Result<bool, Error> {
         match place {
-            Place::Query(name) => Ok(self.values(name).next().is_some()),
+            Place::Query(name) => Ok(self.values(name).next().is_some() || self.is_in_form(name)),
             Place::Body(_) => Ok(self.get(place)?.is_some()),
         }
     }
@@ -124,6 +127,9 @@ impl Parameters {
     /// Returns the value at a place. `null` is no value.
     pub(super) fn get(&self, place: Place<'_>) -> Result<Option<Given<'_>>, Error> {
         match place {
+            Place::Query(name) if self.is_in_form(name) => {
+                Err(place.refusal("send it in the query string, and not in a form"))
+            }
             Place::Query(name) => {
                 let mut values = self.values(name);
                 match (values.next(), values.next()) {
@@ -134,9 +140,12 @@ impl Parameters {
             Place::Body(pointer) => {
                 let value = self.json().and_then(|text| json::at(text, pointer).ok());
                 let value = value.ok_or_else(|| {
-                    place.refusal("the body is not JSON: send JSON in UTF-8, without compression")
+                    Error::invalid("the body is not JSON: send JSON in UTF-8, without compression")
                 })?;
-                Ok(value.filter(|value| value.get() != "null").map(Given::Json))
+                let value = value.filter(|value| value.get() != "null");
+                value
+                    .map(|value| self.check_forwarded(place).map(|()| Given::Json(value)))
+                    .transpose()
             }
         }
     }
@@ -150,7 +159,9 @@ impl Parameters {
             Some(Given::Json(value)) => value.get(),
         };
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(place.refusal("send a whole number from 0, with digits only"));
+            return Err(
+                place.refusal("send a whole number from 0, without quotes or other characters")
+            );
         }
         // A number with too many digits is beyond each `max`.
         Ok(Some(text.parse().unwrap_or(usize::MAX)))
@@ -172,6 +183,7 @@ impl Parameters {
                 self.query = pairs.join("&");
             }
             Place::Body(pointer) => {
+                self.check_forwarded(place)?;
                 let body = self
                     .json()
                     .and_then(|text| edit::with(text, pointer, &value.to_string()));
@@ -181,6 +193,21 @@ impl Parameters {
             }
         }
         Ok(())
+    }
+
+    fn check_forwarded(&self, place: Place<'_>) -> Result<(), Error> {
+        if self.forwards_body {
+            return Ok(());
+        }
+        Err(place.refusal("the leaves receive no body with this method: use POST"))
+    }
+
+    /// Whether the body is a form with this parameter. Many servers prefer it to the one in the query string.
+    fn is_in_form(&self, name: &str) -> bool {
+        !matches!(self.body.trim_ascii_start(), [] | [b'{' | b'[', ..])
+            && String::from_utf8_lossy(&self.body)
+                .split('&')
+                .any(|pair| pair.contains('=') && value_of(pair, name).is_some())
     }
 
     fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {

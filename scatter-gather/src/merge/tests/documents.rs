@@ -2,6 +2,7 @@
 
 use super::{merge, merge_every_way, piece, rejection, spec, text};
 use crate::gather::Reason;
+use crate::merge::Merger as _;
 use serde_json::{Value, json};
 
 /// Checks rows that consist of a merger, the answers, and the result.
@@ -30,6 +31,41 @@ fn pointers_index_arrays() {
         let rejected = rejection(&json!({"sum": {"pointer": pointer}}), &json!([1, 2]));
         assert!(rejected.detail.contains(pointer), "{rejected}");
     }
+}
+
+/// Proves that `optional` does not hide a document of another shape.
+#[test]
+fn another_shape_is_no_absent_value() {
+    let merger = json!({"sum": {"pointer": "/a/n", "optional": true}});
+    check(&json!([[merger, [{}, {"a": null}, {"a": []}, {"a": {"n": 1}}], {"a": {"n": 1}}]]));
+    for answer in [json!("error"), json!({"a": 2}), json!({"a": [{"n": 2}]})] {
+        assert_eq!(rejection(&merger, &answer).reason, Reason::Malformed);
+    }
+}
+
+/// Proves that the parsed parts of an answer count toward the memory limit, even if the state would not keep them.
+#[test]
+fn an_answer_is_read_within_the_memory_limit() {
+    let rows: Vec<_> = (0..100).map(|key| [key, 1]).collect();
+    for merger in [
+        json!({"each": [{"sum": {"pointer": "/r/0/1"}}, "first"]}),
+        json!({"group_by": {"pointer": "/r", "key": "/0", "value": "/1", "groups_max": 2, "other": "/o"}}),
+    ] {
+        let mut merging = spec(merger).merger().unwrap().init(5_000);
+        merging.push(piece(0, r#"{"r":[[0,1]]}"#)).unwrap();
+        let rejected = merging.push(piece(1, json!({"r": rows}).to_string()));
+        assert_eq!(rejected.unwrap_err().reason, Reason::MergeBytes);
+    }
+}
+
+/// Proves that `normalized` has the order of Meilisearch 1.5.
+#[test]
+fn normalized_texts_are_ordered() {
+    check(&json!([[
+        {"top_k": {"pointer": "", "score": "", "k": 9, "order": "asc", "as": "normalized", "missing": "last"}},
+        [["Zebra", "", "Éclair"], [" pear", "fig", "ezra"]],
+        ["ezra", "Éclair", "fig", " pear", "Zebra", ""]
+    ]]));
 }
 
 /// Proves for each merger that only `optional` accepts an absent value, and that it accepts no wrong one.

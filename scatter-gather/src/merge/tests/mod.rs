@@ -199,6 +199,14 @@ proptest! {
         let pieces: Vec<ShardAnswer> =
             (0..).zip(&answers).map(|(i, answer)| piece(i, answer.to_string())).collect();
         for spec in all_specs() {
+            let mut pieces = pieces.clone();
+            // `json` keeps this promise only for values of one type.
+            if matches!(spec, MergeSpec::Json(_)) {
+                for (piece, mut answer) in pieces.iter_mut().zip(answers.clone()) {
+                    answer.as_object_mut().unwrap().remove("some");
+                    piece.body = answer.to_string().into();
+                }
+            }
             prop_assert_eq!(merge_in_tree(&spec, &pieces, cut), merge(&spec, &pieces), "{:?}", spec);
         }
     }

@@ -198,6 +198,65 @@ fn a_lowered_limit_fails_the_merge() {
     assert_eq!(Error::from(failure).code, Code::InsufficientShards);
 }
 
+/// Returns a definition that names no echo.
+fn plain() -> FanoutSpec {
+    let page = json!({
+        "limit": {"query": "limit", "default": 2}, "offset": {"query": "offset"}, "number": {"query": "page"},
+        "more": {"pointer": "/more", "total": "/total"},
+        "sort": [{"body": "/sort", "orders": {"down": [{"score": "", "order": "desc"}]}}],
+        "drop": ["/links/*/url"],
+    });
+    define(
+        &page,
+        &json!({"each": [hits(), {"sum": {"pointer": "/total"}}, "first"]}),
+    )
+    .unwrap()
+}
+
+/// Proves that the result describes the client's page, although the leaves agree about their own.
+#[test]
+fn the_result_describes_the_page_of_the_client() {
+    for (query, sent, hits, offset, page, more) in [
+        ("", 2, [1, 2], 0, 1, true),
+        ("page=2", 4, [3, 4], 2, 2, false),
+        // The leaves have lowered the limit, but have no further elements.
+        ("offset=2", 3, [3, 4], 2, 2, false),
+    ] {
+        let answers = [[1, 3], [2, 4]].map(|hits| {
+            json!({"hits": hits, "total": 2, "limit": sent, "offset": 0, "page": 1, "more": false,
+                "links": [{"rel": "a", "url": hits}]})
+        });
+        let want = json!({"hits": hits, "total": 4, "limit": 2, "offset": offset, "page": page, "more": more,
+            "links": [{"rel": "a"}]});
+        assert_eq!(respond(&plain(), query, &json!(answers)).unwrap(), want);
+    }
+    let capped = json!([{"hits": [1, 2], "total": 9, "limit": 2}]);
+    let failure = respond(&plain(), "limit=3", &capped).unwrap_err();
+    assert!(failure.to_string().contains("page.max to 2"), "{failure}");
+}
+
+/// Proves that a parameter is refused if only the root, or only the leaves, would follow it.
+#[test]
+fn forms_and_dropped_bodies_are_refused() {
+    for (method, body, advice) in [
+        (Method::POST, "q=a&offset=10", "not in a form"),
+        (Method::GET, r#"{"sort":"down"}"#, "use POST"),
+    ] {
+        let error = plain().paged(&method, "", &body.into()).unwrap_err();
+        assert!(error.detail.contains(advice), "{error}");
+    }
+}
+
+/// Proves that the leaves get the constants in the place of the client's values.
+#[test]
+fn constants_replace_parameters() {
+    let page = json!({"limit": {"query": "n", "body": "/n"}, "set": [{"query": "s", "body": "/s", "value": "a&b"}]});
+    let fanout = define(&page, &hits()).unwrap();
+    let sent = |query, body| start(&fanout, &Request::new(query, body)).unwrap().1;
+    assert_eq!(sent("s=1&n=2&s=3", "").query, "s=a%26b&n=2");
+    assert_eq!(sent("", r#"{"n":2}"#).body, r#"{"n":2,"s":"a&b"}"#);
+}
+
 /// Proves that an answer in another order or beyond the memory limit is rejected, and changes nothing.
 #[test]
 fn unordered_and_large_answers_are_rejected() {

@@ -125,6 +125,9 @@ pub(super) fn parse(text: &str, headers: HeaderMap) -> Result<Request, String> {
     }
     let (method, rest) = first_word(text, char::is_alphabetic);
     let (target, body) = first_word(rest, |first| matches!(first, '/' | '?'));
+    if target.is_empty() && (body.starts_with("http://") || body.starts_with("https://")) {
+        return Err("write only the path and the query; --against names the server".to_owned());
+    }
     let is_json = !body.is_empty() && !headers.contains_key(CONTENT_TYPE);
     let request = assemble(method, target, headers, body)?;
     if is_json && let Err(error) = serde_json::from_str::<&RawValue>(body) {
