@@ -36,8 +36,10 @@ pub struct TopKOptions {
     /// The JSON pointer to the key within an element. Elements with the same key count once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Pointer>,
-    /// The number of elements in the result. It can be absent or 0 if the definition has `page`, whose limit replaces it.
-    #[serde(default, skip_serializing_if = "crate::definition::is_default")]
+    /// The number of elements in the result. It can be 0 if the definition has `page`, whose limit replaces it. An input can
+    /// omit a 0.
+    #[serde(default)]
+    #[cfg_attr(feature = "server", schema(required = true))]
     pub k: usize,
     /// The number of best elements to skip.
     #[serde(default, skip_serializing_if = "crate::definition::is_default")]
