@@ -203,6 +203,25 @@ async fn a_route_leads_through_a_tree() {
     assert!(refused.text().contains("same routes"), "{}", refused.text());
 }
 
+/// Proves that the header `Quorate-Route` reaches only the paths that the routes offer.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_route_of_a_parent_opens_no_other_path() {
+    let node = Container::root().await;
+    let leaf = Leaf::start(Manner::Echo).await;
+    let mut definition = over(&[&leaf], &value!("concat"));
+    definition["routes"] = value!([{"path": "/*", "methods": ["GET"]}]);
+    node.define("node", &definition).await;
+    for (route, status) in [
+        ("GET /a", 200),
+        ("DELETE /a", 400),
+        ("GET /v1/fanouts", 400),
+        ("GET /a/../b", 400),
+    ] {
+        let response = node.query("node", &[("quorate-route", route)], "").await;
+        assert_eq!(response.status, status, "{route}");
+    }
+}
+
 /// Proves that a tree refuses a page which one of its levels would cut wrongly, and that the node stays healthy.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_levels_need_the_page() {
