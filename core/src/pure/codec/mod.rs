@@ -29,6 +29,7 @@ mod write;
 
 pub use cache::DecodeCache;
 
+#[cfg(feature = "replica")]
 use crate::value::ValueRef;
 use bincode::config::{Configuration, LittleEndian, NoLimit, Varint};
 use serde::de::DeserializeOwned;
@@ -57,6 +58,7 @@ const REFERENCE_TAG: u8 = 255;
 pub(crate) const REFERENCE: &str = "quorate::reference";
 
 /// Returns all strings and bytes in encoded values of any type, and all other bytes that follow something like their length.
+#[cfg(feature = "replica")]
 pub(crate) fn possible_strings(encoded: &[u8]) -> impl Iterator<Item = &[u8]> {
     (0..encoded.len()).filter_map(|at| {
         let (len, read) = bincode::decode_from_slice::<u32, _>(&encoded[at..], CONFIG).ok()?;
@@ -65,6 +67,7 @@ pub(crate) fn possible_strings(encoded: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Returns all references in encoded values of any type, and all other bytes that look like one.
+#[cfg(feature = "replica")]
 pub(crate) fn possible_references(encoded: &[u8]) -> impl Iterator<Item = ValueRef> {
     let places = encoded.windows(2 + ValueRef::BYTES);
     places.filter_map(|it| {
