@@ -2,8 +2,9 @@
 
 use super::activity::{Activity, ActivityView};
 use super::metrics::FanoutMetrics;
+use super::template::RequestTemplate;
 use super::{Origin, Root, next_version};
-use crate::definition::{Discovery, FanoutSpec, Keys, LeafKind, ReplicaSource, Template, Values};
+use crate::definition::{Discovery, FanoutSpec, Keys, LeafKind, ReplicaSource};
 use crate::forward;
 use crate::gather::{Budget, Budgets, MapId, ShardPlan, Share};
 use crate::merge::{MergeSpec, Merger};
@@ -12,7 +13,7 @@ use crate::pool::{
     Admission, Hosts, LeafUrl, MergeClient, Protocol, Replicas, Resolve, ShardInfo, Target,
     TargetView,
 };
-use http::header::{HeaderName, HeaderValue};
+use http::header::HeaderValue;
 use quorate_core::error::{Code, Error};
 use quorate_core::token::BearerToken;
 use quorate_core::types::Name;
@@ -85,15 +86,6 @@ struct Source {
     /// The result of the last successful lookup. Until there is one, a `dns+` name is used as a single replica, and a `srv+`
     /// or `k8s+` name has no replicas.
     urls: Mutex<Vec<LeafUrl>>,
-}
-
-/// The parsed `request` of a definition.
-pub(super) struct RequestTemplate {
-    pub(super) path: Option<Template>,
-    pub(super) body: Option<Template>,
-    headers: Vec<(HeaderName, Template)>,
-    /// Headers with credentials that are forwarded.
-    pub(super) forward: Vec<HeaderName>,
 }
 
 /// A shard with its replicas.
@@ -563,45 +555,6 @@ fn merger(
         via: HeaderValue::from_str(hop_id).ok(),
         parts: Arc::new(RequestParts::new(name.as_str(), container)?),
     }))
-}
-
-impl RequestTemplate {
-    fn new(spec: &FanoutSpec) -> Result<Self, Error> {
-        let invalid = |error: &dyn std::fmt::Display| Error::invalid(format!("request: {error}"));
-        let template = |text: &String| Template::parse(text).map_err(|error| invalid(&error));
-        let name = |text: &String| HeaderName::try_from(text).map_err(|error| invalid(&error));
-        let request = &spec.request;
-        let headers = request.headers.iter();
-        Ok(Self {
-            path: request.path.as_ref().map(template).transpose()?,
-            body: request.body.as_ref().map(template).transpose()?,
-            headers: headers
-                .map(|(key, value)| Ok((name(key)?, template(value)?)))
-                .collect::<Result<_, Error>>()?,
-            forward: request
-                .forward_headers
-                .iter()
-                .map(name)
-                .collect::<Result<_, Error>>()?,
-        })
-    }
-
-    /// Whether the leaves receive the request unchanged.
-    pub(super) fn is_plain(&self) -> bool {
-        self.path.is_none() && self.body.is_none() && self.headers.is_empty()
-    }
-
-    /// Returns the additional headers. A value that is not allowed in a header is replaced by an empty one.
-    pub(super) fn headers(
-        &self,
-        values: &Values<'_>,
-    ) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
-        self.headers.iter().map(|(name, template)| {
-            let value = HeaderValue::from_str(&template.header(values));
-            let value = value.unwrap_or_else(|_| HeaderValue::from_static(""));
-            (name.clone(), value)
-        })
-    }
 }
 
 #[cfg(test)]

@@ -1,25 +1,17 @@
-//! Builds the calls to leaves, and reads their answers.
-//!
-//! Any HTTP service is a leaf, and a successful response is its answer. A leaf may read `Quorate-Deadline-Ms` and send
-//! `Quorate-Complete: false`. An inner node sends an [`Envelope`], which lists the leaves below it.
+//! Builds the calls to leaves.
 
-use super::answer::Envelope;
 use super::fanout::Fanout;
-use super::rejection::REJECTED;
 use super::request::{RequestSource, ScatterRequest};
 use crate::definition::{LeafKind, Paged, Values};
 use crate::forward;
-use crate::gather::{CallKind, Nested, Reason, ReplyCompleteness};
-use crate::merge::ShardAnswer;
-use crate::pool::{Admission, Call, CallError, Reply, Target};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use crate::gather::{CallKind, Reason};
+use crate::pool::{Admission, Call, CallError, Target};
 use bytes::Bytes;
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HeaderName,
     HeaderValue, RANGE,
 };
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +23,6 @@ pub const ENVELOPE: &str = "application/vnd.quorate.answer+json";
 pub(crate) const ROUTE: HeaderName = HeaderName::from_static("quorate-route");
 /// Shows an inner node that its parent has `page`.
 pub(super) const PAGED: HeaderName = HeaderName::from_static("quorate-paged");
-
-const COMPLETE: HeaderName = HeaderName::from_static("quorate-complete");
 
 /// The common part of all calls of a request.
 pub(super) struct Outgoing<'a> {
@@ -296,113 +286,4 @@ fn with_query(path: &str, query: &str) -> String {
 
 fn escape_key(key: &str) -> String {
     utf8_percent_encode(key, NON_ALPHANUMERIC).to_string()
-}
-
-/// Reads a response. Returns the completeness that the leaf reports, and the answer to merge. An inner node must keep
-/// `kept_min` elements, if that is set.
-pub(super) fn read(
-    fanout: &Fanout,
-    shard: usize,
-    reply: &Reply,
-    kept_min: Option<usize>,
-) -> Result<(ReplyCompleteness, ShardAnswer), CallError> {
-    let status = reply.status.as_u16();
-    if !reply.status.is_success() {
-        let detail = describe_status(fanout.spec().leaves, reply);
-        return Err(CallError::new(Reason::of_status(status), detail));
-    }
-    reply.check_coding()?;
-    let content_type = reply.headers.get(CONTENT_TYPE);
-    let content_type = content_type.and_then(|value| value.to_str().ok());
-    let answer = ShardAnswer {
-        shard: Arc::clone(fanout.shard_id(shard)),
-        index: u32::try_from(shard).unwrap_or(u32::MAX),
-        status,
-        content_type: content_type.map(Into::into),
-        body: reply.body.clone(),
-        nested: false,
-    };
-    if fanout.spec().leaves == LeafKind::Nodes {
-        return nested(answer, kept_min);
-    }
-    let partial = reply.headers.get(COMPLETE);
-    let partial = partial.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"false"))
-        || reply.status == StatusCode::PARTIAL_CONTENT;
-    let completeness = if partial {
-        ReplyCompleteness::Partial
-    } else {
-        ReplyCompleteness::Whole
-    };
-    Ok((completeness, answer))
-}
-
-/// Describes a response whose status is not a success.
-fn describe_status(leaves: LeafKind, reply: &Reply) -> String {
-    /// The number of characters of a node's error that a report includes.
-    const TEXT_MAX: usize = 200;
-
-    #[derive(serde::Deserialize)]
-    struct Problem {
-        detail: String,
-    }
-
-    let status = reply.status.as_u16();
-    if leaves == LeafKind::Grpc {
-        // The pool has written the gRPC status and its message into the body.
-        return String::from_utf8_lossy(&reply.body).into_owned();
-    }
-    if leaves == LeafKind::Nodes {
-        if reply.headers.contains_key(REJECTED) {
-            return format!("the leaves of the node returned {status}");
-        }
-        if let Ok(problem) = serde_json::from_slice::<Problem>(&reply.body) {
-            let detail: String = problem.detail.chars().take(TEXT_MAX).collect();
-            return format!("the node returned {status}: {detail}");
-        }
-    }
-    let advice = match status {
-        300..=399 => "; redirects are not followed: use the URL that it leads to",
-        404 | 405 => "; request.path and request.method set what the leaves receive",
-        429 | 503 => "; it is overloaded",
-        _ => "",
-    };
-    format!("the leaf returned {status}{advice}")
-}
-
-fn nested(
-    answer: ShardAnswer,
-    kept_min: Option<usize>,
-) -> Result<(ReplyCompleteness, ShardAnswer), CallError> {
-    let malformed = |detail: String| CallError::new(Reason::Malformed, detail);
-    let text = std::str::from_utf8(&answer.body).map_err(|error| malformed(error.to_string()))?;
-    let envelope: Envelope = serde_json::from_str(text)
-        .map_err(|error| malformed(format!("the node did not send an envelope: {error}")))?;
-    if let Some(needed) = kept_min
-        && envelope.kept.is_none_or(|kept| kept < needed)
-    {
-        let detail = format!(
-            "the node does not keep the {needed} elements that the page needs: give the node the same page and merger"
-        );
-        return Err(CallError::new(Reason::ShortPage, detail));
-    }
-    let body = match (&envelope.result, &envelope.result_base64) {
-        (Some(result), None) => Bytes::copy_from_slice(result.get().as_bytes()),
-        (None, Some(text)) => STANDARD
-            .decode(text)
-            .map(Bytes::from)
-            .map_err(|_| malformed("the result of the node is not base64".to_owned()))?,
-        _ => return Err(malformed("the answer of the node has no result".to_owned())),
-    };
-    let nested = Nested {
-        leaves: envelope.leaves,
-        covered: envelope.covered,
-        partial: !envelope.complete,
-    };
-    let answer = ShardAnswer {
-        content_type: envelope.content_type.map(Into::into),
-        body,
-        nested: true,
-        ..answer
-    };
-    Ok((ReplyCompleteness::Nested(Box::new(nested)), answer))
 }

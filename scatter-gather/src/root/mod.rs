@@ -10,9 +10,11 @@ mod fanout;
 mod leaf;
 mod metrics;
 mod rejection;
+mod reply;
 mod request;
 mod run;
 mod spans;
+mod template;
 
 pub use activity::{ActivityView, IncompleteRequest};
 pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};

@@ -3,8 +3,9 @@
 use super::Root;
 use super::answer::{Answer, CallRecord, RequestRecord};
 use super::fanout::{Fanout, ReplicaMap};
-use super::leaf::{self, Outgoing};
+use super::leaf::Outgoing;
 use super::rejection::Rejection;
+use super::reply;
 use super::request::ScatterRequest;
 use super::spans::Spans;
 use crate::clock::monotonic;
@@ -320,7 +321,7 @@ impl CallHandler for Run<'_> {
         let (shard, replica) = (call.shard, call.replica);
         let (fanout, position) = (&self.record.fanout, self.record.map_position(shard));
         let (error, reply) = match reply {
-            Ok(reply) => match leaf::read(fanout, position, &reply, self.kept_min) {
+            Ok(reply) => match reply::read(fanout, position, &reply, self.kept_min) {
                 Ok((completeness, answer)) => {
                     self.answer = Some((answer, reply));
                     return Input::Reply {
