@@ -21,7 +21,7 @@ from typing import Any
 from ._attempt import RELEASE, Attempt, Outcome
 from ._client import log
 from ._errors import CancelReason
-from ._handler import stopped
+from ._exceptions import stopped
 from ._holder import HEARTBEAT_SECONDS, Holder
 from ._io import run
 from ._lease import Lease

@@ -3,29 +3,23 @@
 import asyncio
 import inspect
 import os
-import sys
 import threading
-import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, suppress
-from typing import Any, NoReturn
+from typing import Any
 
 from . import _blobs
 from ._annotations import is_async, payload_reader
-from ._attempt import ERROR_BYTES, RELEASE, Attempt, Outcome, limited
+from ._attempt import Attempt, Outcome
 from ._blobs import blobs_of
 from ._client import Client, log
-from ._errors import Cancelled, CancelReason, Dead, Retry, Unavailable
+from ._errors import Cancelled, Dead, Retry, Unavailable
+from ._exceptions import exit_if_forked, failure, outcome_of, verdict_of
 from ._hooks import Hook
 from ._io import BLOCKING, ON_LOOP
 from ._job import AsyncJob, BaseJob, Job
 from ._json import pack, to_json, unpack
-from ._signals import SPREAD_SECONDS, is_end_of_child
-from ._time import now
 from ._typed import Mismatch
-
-# Python 3.10 has groups only through a backport, which anyio and trio use.
-_GROUP_NAME = "BaseExceptionGroup"
 
 
 class Handler:
@@ -50,9 +44,7 @@ class Handler:
             # Even the conversion of an exception to a text can fail.
             with suppress(BaseException):
                 log.exception("attempt %d of job %s failed", attempt.grant["attempt"], attempt.job_id)
-            with suppress(BaseException):
-                return _failure(error)
-            return Outcome.of("fail", error=limited(type(error).__name__))
+            return failure(error)
 
     def _is_interruption(self, error: BaseException) -> bool:
         is_main = threading.current_thread() is threading.main_thread()
@@ -77,8 +69,10 @@ class Handler:
             job = await self._receive(attempt)
             result = await self._call(job)
         except BaseException as error:
-            if outcome := await self._steered(attempt, error):
-                return outcome
+            if (
+                verdict := await verdict_of(error, attempt.lease, self._is_stopping, self._client.io.sleep)
+            ) is not None:
+                return outcome_of(verdict, attempt.job_id)
             raise
         try:
             return Outcome.of("complete", **pack("result", result), **({"outputs": job.outputs} if job.outputs else {}))
@@ -116,7 +110,7 @@ class Handler:
             joins=grant.get("joins"),
             traceparent=grant["traceparent"],
         )
-        job._lease, job._running = attempt.lease, (self._client, attempt)
+        job._lease, job._running, job._is_stopping = attempt.lease, (self._client, attempt), self._is_stopping
         return job
 
     async def _call(self, job: BaseJob[Any]) -> object:
@@ -147,74 +141,4 @@ class Handler:
                 raise TypeError("the handler has returned a coroutine; define it, and each decorator, with async def")
             return result
         finally:
-            if self._process != os.getpid():
-                _exit_child(sys.exc_info()[1])
-
-    async def _steered(self, attempt: Attempt, error: BaseException) -> Outcome | None:
-        """Returns the outcome for an exception that is no ordinary failure.
-
-        In a group, `Dead` decides, and then `Cancelled`. `Retry` decides only if nothing else has failed.
-        """
-        job_id, errors = attempt.job_id, list(_leaves(error))
-        if dead := next((it for it in errors if isinstance(it, Dead)), None):
-            log.warning("job %s is dead: %s", job_id, dead)
-            return _failure(dead, retry=False)
-        if reason := next(filter(None, (self._cancel_reason(attempt, it) for it in errors)), None):
-            log.info("job %s has stopped: %s", job_id, reason)
-            return stopped(reason)
-        if len(retries := [it for it in errors if isinstance(it, Retry)]) == len(errors):
-            retry = max(retries, key=lambda it: it.delay)
-            log.info("job %s returns to the queue: %s", job_id, retry)
-            return _failure(retry, uncounted=True, delay_ms=max(0, round(retry.delay * 1000)))
-        # A signal to all processes, or the cancellation of all tasks, can reach the handler before the worker.
-        is_ended = any(is_end_of_child(it) or isinstance(it, asyncio.CancelledError) for it in errors)
-        if is_ended and await self._stops_soon():
-            log.info("job %s has stopped: the shutdown has ended its process or task", job_id)
-            return RELEASE
-        return None
-
-    def _cancel_reason(self, attempt: Attempt, error: BaseException) -> CancelReason | None:
-        if isinstance(error, asyncio.CancelledError):
-            return attempt.lease.reason() or ("shutdown" if self._is_stopping() else None)
-        return error.reason if isinstance(error, Cancelled) else None
-
-    async def _stops_soon(self) -> bool:
-        end = now() + SPREAD_SECONDS
-        while not self._is_stopping() and now() < end:
-            with suppress(asyncio.CancelledError):
-                await self._client.io.sleep(SPREAD_SECONDS / 50)
-        return self._is_stopping()
-
-
-def stopped(reason: CancelReason) -> Outcome:
-    """A release would not count the attempt of a job that has stalled."""
-    return Outcome.of("fail", error="the lease was revoked") if reason == "revoked" else RELEASE
-
-
-def _leaves(error: BaseException) -> Iterator[BaseException]:
-    if any(base.__name__ == _GROUP_NAME for base in type(error).__mro__):
-        for member in getattr(error, "exceptions", ()):
-            yield from _leaves(member)
-    else:
-        yield error
-
-
-def _failure(error: BaseException, **fields: object) -> Outcome:
-    # A coroutine replaces this exception.
-    if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration):
-        error = error.__cause__
-    if isinstance(error, (Dead, Retry)):
-        summary = str(error)
-    else:
-        summary = "\n".join("".join(traceback.format_exception_only(it)).strip() for it in _leaves(error))
-    trace = "".join(traceback.format_exception(error))[-2 * ERROR_BYTES :]
-    return Outcome.of("fail", error=limited(summary), log_tail=trace.encode(errors="replace").decode(), **fields)
-
-
-def _exit_child(error: BaseException | None) -> NoReturn:
-    """Ends a forked process that has left its handler, because only the parent may settle the job."""
-    if isinstance(error, SystemExit) and isinstance(error.code, int | None):
-        os._exit(error.code or 0)
-    if error:
-        traceback.print_exception(error)
-    os._exit(1 if error else 0)
+            exit_if_forked(self._process)

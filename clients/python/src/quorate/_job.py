@@ -1,7 +1,7 @@
 """A job as its handler receives it."""
 
 import math
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic
@@ -54,6 +54,7 @@ class BaseJob(Generic[Payload]):
         self._lease: Lease[CancelReason] = Lease(math.inf, "expired", "forked")
         # A job that a test has created has no cluster.
         self._running: tuple[Client, Attempt] | None = None
+        self._is_stopping: Callable[[], bool] = lambda: False
 
     def check(self) -> None:
         """Raises `Cancelled` if the handler must stop. This sends no request."""
