@@ -30,7 +30,7 @@ async def verdict_of(
 
     In a group, `Dead` decides, and then `Cancelled`. `Retry` decides only if nothing else has failed.
     """
-    errors = list(_leaves(error))
+    errors = list(leaves(error))
     for kind in Dead, Cancelled:
         for member in errors:
             if isinstance(member, kind):
@@ -73,7 +73,7 @@ def failure(error: BaseException, **fields: object) -> Outcome:
         if isinstance(error, (Dead, Retry)):
             summary = str(error)
         else:
-            summary = "\n".join("".join(traceback.format_exception_only(it)).strip() for it in _leaves(error))
+            summary = "\n".join("".join(traceback.format_exception_only(it)).strip() for it in leaves(error))
     return Outcome.of("fail", error=limited(summary), log_tail=trace_of(error)[-2 * ERROR_BYTES :], **fields)
 
 
@@ -114,9 +114,9 @@ def exit_if_forked(process: int) -> None:
     os._exit(1 if error else 0)
 
 
-def _leaves(error: BaseException) -> Iterator[BaseException]:
+def leaves(error: BaseException) -> Iterator[BaseException]:
     if any(base.__name__ == _GROUP_NAME for base in type(error).__mro__):
         for member in getattr(error, "exceptions", ()):
-            yield from _leaves(member)
+            yield from leaves(member)
     else:
         yield error

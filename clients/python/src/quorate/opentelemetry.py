@@ -14,7 +14,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from ._attempt import limited
 from ._errors import Cancelled, Dead, Retry
-from ._handler import _leaves
+from ._exceptions import leaves
 from ._hooks import Enqueue, Hook
 from ._job import BaseJob
 
@@ -79,7 +79,7 @@ def _attributes(job: BaseJob[Any]) -> dict[str, str | int]:
 
 
 def _record_error(span: trace.Span, job: BaseJob[Any], error: BaseException) -> None:
-    if _is_release(job, list(_leaves(error))):
+    if _is_release(job, list(leaves(error))):
         span.set_attribute("quorate.job.outcome", "released")
     else:
         span.set_attributes({"quorate.job.outcome": "failed", "error.type": type(error).__qualname__})
