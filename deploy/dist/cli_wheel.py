@@ -24,7 +24,7 @@ Classifier: Operating System :: POSIX :: Linux
 Description-Content-Type: text/markdown
 
 The program `quorate` of [Quorate](https://github.com/quorate/quorate). `quorate dev` starts a server for development.
-The Python package is `quorate`, and `quorate[cli]` installs both.
+The Python package is `quorate-client`, whose extra `cli` installs both.
 """
 
 

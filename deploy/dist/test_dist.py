@@ -93,7 +93,7 @@ class DistTest(unittest.TestCase):
 
     def test_the_wheel_alone_runs_the_pipeline_of_the_readme(self):
         self.run_program(sys.executable, "-m", "venv", "venv")
-        self.run_program("venv/bin/pip", "install", "--no-index", "--find-links", DIST, "quorate[cli]")
+        self.run_program("venv/bin/pip", "install", "--no-index", "--find-links", DIST, "quorate-client[cli]")
         (self.dir / "lines.toml").write_text(block("README.md", "toml", "lines.toml"))
         script = commands("README.md", "lines.toml")
         output = self.run_program("bash", "-ec", script, PATH=f"{self.dir}/venv/bin:/usr/bin:/bin")

@@ -133,7 +133,7 @@ class PluginTest(Test):
         self.python("-m", "mypy", "--strict", *names).finish()
 
     def test_the_installed_package_registers_the_fixture(self) -> None:
-        if not list(importlib.metadata.distributions(name="quorate")):
+        if not list(importlib.metadata.distributions(name="quorate-client")):
             self.skipTest("the package is not installed")
         (self.dir / "test_it.py").write_text("def test_with(quorate_server): pass\n")
         self.assertIn("1 passed", self.python("-m", "pytest", "-Werror", QUORATE=PROGRAM).finish())

@@ -176,8 +176,9 @@ fn docs_dashboards_and_alerts_name_only_metrics_of_the_catalog() {
                 "proto",
                 // This is the table of elections in PostgreSQL.
                 "elections",
-                // These are a wheel, a fixture for pytest, and a command for Django.
+                // These are two wheels, a fixture for pytest, and a command for Django.
                 "cli",
+                "client",
                 "server",
                 "worker",
             ];
