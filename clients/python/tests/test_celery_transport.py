@@ -51,22 +51,48 @@ class TransportTest(Test):
             app.send_task("note", exchange="media", routing_key="radio")
         self.assertEqual(self.counts(server, "ready"), {"all": 2, "sport": 1, "film": 1})
 
-    def test_what_does_not_work_says_so_and_stores_nothing(self) -> None:
+    def test_queues_of_tasks_with_auto_delete_last_and_ignored_arguments_get_one_warning(self) -> None:
         server, _ = self.dev()
-        app = self.app(f"quorate://{server}")
-        self.assertRaisesRegex(NotImplementedError, "no remote control", app.control.ping)
-        self.assertRaisesRegex(NotImplementedError, "no remote control", app.control.revoke, "id")
-        with self.assertRaisesRegex(NotImplementedError, "events"):
-            app.events.Receiver(self.connect(server)).capture(timeout=1, wakeup=False)
-        with self.assertRaisesRegex(NotImplementedError, "rpc://"):
-            self.app(f"quorate://{server}", result_backend="rpc://").send_task("note")
-        for size in 600_000, 5_000_000:
-            self.assertRaisesRegex(quorate.Rejected, "too large.*reference", app.send_task, "note", ["x" * size])
-        self.assertEqual(self.counts(server, "ready"), {})
+        queues = [
+            Queue("a", Exchange("a"), "a", auto_delete=True, message_ttl=1, max_length=1),
+            Queue("b", Exchange("b", "topic"), "b.*", auto_delete=True, message_ttl=1),
+        ]
+        app = self.app(f"quorate://{server}", task_queues=queues, task_default_queue="a")
+        with self.assertLogs("quorate") as logs, app.connection() as connection:
+            for name in "abab":
+                app.send_task("note", queue=name, connection=connection)
+        [warning] = logs.output
+        self.assertIn("ignores x-max-length, x-message-ttl of the queue a", warning)
+        self.assertEqual(self.counts(server, "ready"), {"a": 2, "b": 2})
+        self.assertNotIn("temporary_ms", str(api(server, "GET", "/v1/queues")))
+        with self.assertRaisesRegex(NotImplementedError, "declare it as exclusive"):
+            Consumer(self.connect(server), [Queue("shared", Exchange("b", "topic"), "#", auto_delete=True)])
+
+    def test_subscriptions_get_the_messages_of_their_topic_and_namespace_in_order(self) -> None:
+        server, _ = self.dev()
+        news, other = (Exchange("Neuigkeiten ü" * 20 + end, "topic") for end in "ab")
+        connection, staging = self.connect(server), self.connect(server, global_keyprefix="staging:" * 20)
+        bindings = (connection, news, "#"), (connection, news, "*.odd"), (connection, other, "#"), (staging, news, "#")
+        queues: list[Any] = []
+        for owner, exchange, key in bindings:
+            with owner.channel() as channel:
+                (declared := Queue("", exchange, key, exclusive=True)(channel)).declare()
+            queues.append(declared(owner.default_channel))
+        producer = self.connect(server).Producer(exchange=news)
+        # This is more than a mailbox holds.
+        for number in range(300):
+            producer.publish(number, routing_key=f"number.{'odd' if number % 2 else 'even'}")
+        until(queues[0].get).requeue()
+        self.assertEqual([until(queues[0].get).payload for _ in range(300)], list(range(300)))
+        self.assertEqual([until(queues[1].get).payload for _ in range(150)], list(range(1, 300, 2)))
+        self.assertEqual([it.get() for it in queues], [None] * 4)
+        connection.release()
+        staging.release()
+        until(lambda: not self.counts(server, "ready"))
 
     def test_an_invalid_url_is_reported_without_its_token(self) -> None:
         [server] = free_addresses(1)
-        for url in "quorate://:secret@{}/0", "quorate://secret@{}", "quorate://:secret@{}x", "amqp://:secret@{}":
+        for url in "quorate://:secret@{}?a=1", "quorate://secret@{}", "quorate://:secret@{}x", "amqp://:secret@{}":
             with self.subTest(url), self.assertRaisesRegex(ValueError, "broker_url is invalid") as caught:
                 self.app(url.format(server)).send_task("note")
             self.assertNotIn("secret", str(caught.exception))

@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Mapping
+import weakref
 from contextlib import suppress
 from typing import Any
 
@@ -12,7 +12,12 @@ from .._client import Client
 from .._errors import OutcomeUnknown, OverQuota, Unavailable
 from .._io import run
 from .._time import end_of, now
+from . import _control, _step
+from ._apps import Apps
 from ._channel import Channel
+from ._options import Settings
+from ._outbox import Outbox
+from ._subscriptions import Subscriptions
 from ._url import PORT, client_for
 
 # The longest single wait for the bell, because a socket takes no infinite timeout.
@@ -23,19 +28,24 @@ class Transport(virtual.Transport):
     """The value of `broker_transport`.
 
     One connection uses all servers of the URL. A consumer never sees an outage, because Celery would connect again
-    and give up its leases. Without `fanout` among the types of exchanges, a worker starts no remote control.
+    and give up its leases.
     """
 
     Channel = Channel
-    driver_type = driver_name = "quorate"
+    driver_type = driver_name = _control.DRIVER
     default_port = PORT
     can_parse_url = True
-    implements = virtual.Transport.implements.extend(asynchronous=True)
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
+    )
     connection_errors = (*virtual.Transport.connection_errors, Unavailable, OutcomeUnknown, OverQuota)
     recoverable_connection_errors = connection_errors
 
+    client: Any
     cluster: Client
-    settings: Mapping[str, Any]
+    settings: Settings
+    apps: Apps
+    outbox: Outbox
 
     def __init__(self, client: Any, **kwargs: Any) -> None:
         super().__init__(client, **kwargs)
@@ -43,15 +53,22 @@ class Transport(virtual.Transport):
         self._bell: tuple[socket.socket, socket.socket] | None = None
         self._hub: Any = None
         self._process = os.getpid()
+        self.subscriptions = Subscriptions(self)
+        # A worker creates a transport before it collects its steps.
+        _step.install()
+        _control.install()
 
     def establish_connection(self) -> "Transport":
-        connection: Any = self.client
-        self.cluster, self.settings = client_for(connection), connection.transport_options
+        connection = self.client
+        self.cluster, self.settings = client_for(connection), Settings(connection)
+        self.apps, self.outbox = Apps(connection, self.settings), Outbox(self.cluster, self.settings)
         run(self.cluster.call("GET", "info", one_round=True))
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:
         super().close_connection(connection)
+        self.outbox.flush()
+        self.subscriptions.close()
         bell, hub, self._bell, self._hub = self._bell, self._hub, None, None
         # A forked process shares the poller of the event loop with its parent.
         if bell and hub and self._process == os.getpid():
@@ -61,9 +78,14 @@ class Transport(virtual.Transport):
 
     def open_bell(self) -> socket.socket:
         """Returns the socket that `wake` makes readable."""
+        if self._process != os.getpid():
+            self._process, self._bell, self._hub = os.getpid(), None, None
         if not self._bell:
             self._bell = socket.socketpair()
             self._bell[1].setblocking(False)
+            # Celery never closes the connection for the results of a thread.
+            for end in self._bell:
+                weakref.finalize(self, end.close).atexit = False
         return self._bell[0]
 
     def wake(self) -> None:
@@ -97,6 +119,9 @@ class Transport(virtual.Transport):
             bell.recv(4096)
 
     def _deliver_next(self) -> bool:
-        """Each channel has a turn."""
-        delivered = [channel.deliver() for channel in list(self.channels or ()) if isinstance(channel, Channel)]
+        """Each channel has a turn. Commands are first, so that no task starts whose revocation has arrived."""
+        channels = [channel for channel in list(self.channels or ()) if isinstance(channel, Channel)]
+        if any(channel.deliver_copy(is_command=True) for channel in channels):
+            return True
+        delivered = [channel.deliver_copy(is_command=False) | channel.deliver() for channel in channels]
         return any(delivered)
