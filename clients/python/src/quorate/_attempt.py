@@ -1,14 +1,15 @@
 """One lease of a job, from its grant to its outcome, and the requests that its handler can send."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ._client import Client, Outage, cutoff_for, log, new_key, segment
+from ._client import Client, Outage, cutoff_for, new_key
 from ._errors import Cancelled, CancelReason, OverQuota, QuorateError, Rejected
 from ._io import run
 from ._json import from_json, payload_text, to_json
+from ._keeper import keeper
 from ._lease import Lease
 from ._time import now
 
@@ -46,6 +47,20 @@ def limited(text: str) -> str:
     return text[:ERROR_BYTES].encode(errors="replace").decode()
 
 
+class _KeptLease(Lease[CancelReason]):
+    """Does not expire while the keeper renews it."""
+
+    def __init__(self, lease_id: str, sent: float, valid: float) -> None:
+        super().__init__(sent + valid, "expired", "forked")
+        self._lease_id, self._valid = lease_id, valid
+
+    @property
+    def until(self) -> float:
+        if self._until - now() < self._valid / 2:
+            self.extend(keeper.renewed(self._lease_id) + self._valid)
+        return self._until
+
+
 class Attempt:
     """`grant` is the lease as the API returns it, and the item `index` of `response`. `sent` is from its request."""
 
@@ -55,16 +70,25 @@ class Attempt:
         self.job_id: str = grant["job_id"]
         self.lease_id: str = grant["lease_id"]
         self.seconds: float = grant["deadline_ms"] / 1000 or LEASE_MIN
-        self.lease: Lease[CancelReason] = Lease(sent + self.seconds * VALID_PART, "expired", "forked")
+        self.lease: Lease[CancelReason] = _KeptLease(self.lease_id, sent, self.seconds * VALID_PART)
         if not grant["deadline_ms"]:
             # A stored response does not state the duration, so the lease is released without a run of the handler.
             self.lease.end("expired")
         self.progress: dict[str, object] | None = None
         self._reported: object = None
+        # Receives None when the outcome is recorded, or the error with which the cluster has rejected it.
+        self.on_settled: Callable[[QuorateError | None], None] | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         """The copy has no valid lease. It decodes the response again, because pickle cannot nest as deeply as JSON."""
         return _decode_again, (self.session, self._response, self._index)
+
+    def renewed(self, sent: float) -> None:
+        self.lease.extend(sent + self.seconds * VALID_PART)
+
+    def settled(self, error: QuorateError | None) -> None:
+        if self.on_settled:
+            self.on_settled(error)
 
     def payload_text(self) -> str:
         return payload_text(self._response, self._index)
@@ -103,22 +127,3 @@ class Attempt:
 
 def _decode_again(session: str, response: bytes, index: int) -> Attempt:
     return Attempt(from_json(response)["leases"][index], session, -math.inf, response, index)
-
-
-async def heartbeat(client: Client, worker: str, session: str, held: list[Attempt]) -> None:
-    """Renews a session, and extends or ends each of its leases."""
-    attempts = {attempt.lease_id: attempt for attempt in held}
-    timeout = client.renewal_timeout(min((attempt.seconds for attempt in held), default=math.inf))
-    path, request = f"workers/{segment(worker)}/heartbeat", {"session": session, "leases": list(attempts)}
-    try:
-        response, sent, _ = await client.call("POST", path, request, timeout=timeout)
-    except QuorateError as error:
-        log.debug("a heartbeat failed: %s", error)
-        if error.code == "session_expired":
-            for attempt in held:
-                attempt.lease.end("revoked")
-        return
-    for lease_id in response["live"]:
-        attempts[lease_id].lease.extend(sent + attempts[lease_id].seconds * VALID_PART)
-    for lease_id in response["ended"]:
-        attempts[lease_id].lease.end("cancelled" if lease_id in response["cancelled"] else "revoked")

@@ -1,33 +1,40 @@
 """Holds the leases of one queue: requests them, renews them, and records their outcomes.
 
 One thread requests jobs while slots are free, and sends the outcomes of earlier jobs in the same request. A second one
-sends the outcomes that cannot wait for that, one starts heartbeats, and one sends progress. None of them runs code of
-the application, so a blocked handler or event loop costs no lease.
+sends the outcomes that cannot wait for that. Both end while the queue is idle, if its `Session` waits for it. None of
+them runs code of the application, so a blocked handler or event loop costs no lease.
 """
 
 import math
 import os
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ._attempt import RETRY_SECONDS, Attempt, Outcome, heartbeat
+from ._attempt import RETRY_SECONDS, Attempt, Outcome
 from ._client import Client, Outage, Response, default_name, log, new_key, segment
 from ._errors import OverQuota, QuorateError, Rejected
 from ._io import run
 from ._json import to_json
+from ._keeper import keeper
 from ._options import Resources, Schedule
 from ._outcomes import LEASES_MAX, Ended, first_request, lists, settle
+from ._session import Member, join
 from ._settings import set_schedule
 from ._slots import Slots
 from ._time import now
 
 # A request for jobs is never interrupted, because its leases would be lost. It is short, so that a shutdown is fast.
 POLL_SECONDS = 1.0
-# The longest time between two heartbeats, which also deliver cancellations, and between two reports of progress.
-HEARTBEAT_SECONDS = 1.0
+# A worker with more queues waits for all of them together, which costs a job one more round trip.
+LONG_POLLS_MAX = 4
+# The wait of a request whose job another worker may have taken. With a wait, finding nothing is no write.
+WOKEN_SECONDS = 0.001
+# The longest time for which an outcome waits for a request for jobs, whose slot may be gone.
+OUTCOME_SECONDS = 1.0
 # The time that a shutdown waits for handlers after it has cancelled them.
 CANCEL_SECONDS = 3.0
 
@@ -43,12 +50,23 @@ class Options:
     name: str | None = None
     provides: Resources | None = None
     schedules: Sequence[Schedule] = ()
+    # Whether code of the application can block this process while it holds leases.
+    needs_keeper: bool = True
+    # For a temporary queue, the seconds without use after which the cluster removes it.
+    temporary: float | None = None
 
 
 class Holder:
     """One run of a worker. It calls `begin` for each lease, which must not block, and expects one `settle` for each."""
 
-    def __init__(self, options: Options, slots: Slots, begin: Callable[[Attempt], None]) -> None:
+    def __init__(
+        self,
+        options: Options,
+        slots: Slots,
+        begin: Callable[[Attempt], None],
+        on_error: Callable[[], None] | None = None,
+    ) -> None:
+        self._on_error = on_error
         self._options, self._client, self._slots, self._begin = options, options.client, slots, begin
         self._name = options.name or default_name()
         self._path = f"queues/{segment(options.queue)}/leases"
@@ -57,12 +75,15 @@ class Holder:
             "lease_ms": options.lease and round(options.lease * 1000),
             "provides": dict(options.provides or {}),
         }
+        if options.temporary:
+            self._request["temporary_ms"] = round(options.temporary * 1000)
         self._schedules = list(options.schedules)
         # An attempt takes at most a third of this time, so that it is repeated before its leases expire.
         self._opening_timeout = self._client.renewal_timeout(2 * (options.lease or math.inf))
         # The request that opens a session and its idempotency key, until its response arrives.
         self._opening: tuple[object, str | None] | None = None
-        self._session: str | None = None
+        self._member: Member | None = None
+        self._outage, self._is_accepted = Outage(f"queue {options.queue}"), False
         self.process = os.getpid()
         self.error: BaseException | None = None
         self._has_requested = threading.Event()
@@ -73,16 +94,18 @@ class Holder:
         self._ended: list[Ended] = []
         # Whether the next request for jobs follows so soon that outcomes wait for it.
         self._requests_soon = False
-        self._is_polling = True
+        self._is_polling = self._is_settling = False
         self._grace_ends = math.inf
-        self._interval = HEARTBEAT_SECONDS
-        self._must_settle, self._must_renew = threading.Condition(slots.lock), threading.Condition(slots.lock)
+        self._must_settle = threading.Condition(slots.lock)
 
     def start(self) -> None:
-        with self._slots.lock:
-            self._slots.holders += 1
-        for task in self._settle_alone, self._keep_alive, self._report_progress, self._poll:
-            self.spawn(task)
+        options = self._options
+        if options.needs_keeper:
+            keeper.start()
+        member = Member(self._fail, options.needs_keeper, bool(options.temporary))
+        self._session = join(self._client, self._name, dict(options.provides or {}), member)
+        self._member = member
+        self._wake()
 
     def wait_for_first_request(self) -> None:
         """Raises the error with which it is rejected, but does not wait for the end of an outage."""
@@ -98,16 +121,21 @@ class Holder:
         try:
             task()
         except BaseException as error:
-            log.error("the worker of queue %s stops: %s", self._options.queue, error)
-            self.error = self.error or error
-            self.stop()
+            self._fail(error)
+
+    def _fail(self, error: BaseException) -> None:
+        log.error("the worker of queue %s stops: %s", self._options.queue, error)
+        self.error = self.error or error
+        self.stop()
+        if self._on_error:
+            self._on_error()
 
     def settle(self, attempt: Attempt, outcome: Outcome) -> None:
         """Frees the slot and returns at once. The outcome is recorded however long the cluster is unavailable."""
         with self._slots.lock:
             self._ended.append((attempt, outcome))
             self._slots.free(1)
-            if not self._requests_soon or self._slots.used >= self._slots.limit:
+            if not self._requests_soon or self._slots.used >= self._slots.limit or self._slots.holders > 1:
                 self._expect_request(False)
 
     def stop(self) -> None:
@@ -136,7 +164,11 @@ class Holder:
             with changed:
                 self._stopped.set()
                 self._must_settle.notify()
-                self._must_renew.notify()
+                member, self._member = self._member, None
+            if member:
+                self._session.watch.remove(self._wake)
+                self._session.drop(self._held())
+                self._session.leave(member)
         if self.error:
             raise self.error
 
@@ -160,32 +192,59 @@ class Holder:
             if self._ended and not self._requests_soon:
                 self._must_settle.notify()
 
+    def _wake(self) -> None:
+        with self._slots.lock:
+            if self.stopping.is_set():
+                return
+            self._is_polling = True
+            self._slots.holders += 1
+        self.spawn(self._poll)
+
     def _poll(self) -> None:
-        outage, is_accepted, has_jobs = Outage(f"queue {self._options.queue}"), False, True
+        is_empty = False
         try:
-            while self._slots.wait(self, self.stopping.is_set):
-                try:
-                    self._store_schedules()
-                    has_jobs = self._lease_jobs(has_jobs)
-                    outage.succeeded()
-                    self._has_requested.set()
-                    is_accepted = True
-                except QuorateError as error:
-                    self._expect_request(False)
-                    if error.code == "session_expired":
-                        self._session = None
-                        continue
-                    # Later rejections can end without a restart, for example during the replacement of a token.
-                    if isinstance(error, Rejected) and not is_accepted:
-                        raise
-                    outage.failed(error)
-                    self._has_requested.set()
-                    self.stopping.wait(RETRY_SECONDS)
+            if self._options.needs_keeper and not self._is_accepted:
+                keeper.wait_until_started(self.stopping)
+            is_empty = self._poll_until_empty()
         finally:
             with self._slots.changed:
                 self._is_polling = False
                 self._slots.holders -= 1
                 self._slots.changed.notify_all()
+                if is_empty and not self.stopping.is_set():
+                    self._session.watch.add(self._options.queue, self._wake)
+
+    def _poll_until_empty(self) -> bool:
+        """Returns true if the watch must take over, and false if the worker stops."""
+        has_jobs, is_woken = True, self._is_accepted and not self._options.temporary
+        while self._slots.wait(self, self.stopping.is_set):
+            try:
+                with nullcontext() if self._is_accepted else self._session.first_requests:
+                    self._store_schedules()
+                    more = self._lease_jobs(has_jobs, is_woken)
+            except QuorateError as error:
+                self._pause_after(error)
+                continue
+            if more is not None:
+                has_jobs, is_woken, self._is_accepted = more, False, True
+                self._outage.succeeded()
+                self._has_requested.set()
+            # Each request to a temporary queue is a write.
+            is_watched = self._options.temporary or self._session.lasting_queues > LONG_POLLS_MAX
+            if not has_jobs and is_watched and self._session.watch.is_available:
+                return True
+        return False
+
+    def _pause_after(self, error: QuorateError) -> None:
+        self._expect_request(False)
+        if error.code == "session_expired":
+            return
+        # Later rejections can end without a restart, for example during the replacement of a token.
+        if isinstance(error, Rejected) and not self._is_accepted:
+            raise error
+        self._outage.failed(error)
+        self._has_requested.set()
+        self.stopping.wait(RETRY_SECONDS)
 
     def _store_schedules(self) -> None:
         while self._schedules:
@@ -196,42 +255,53 @@ class Holder:
                 log.error("a schedule of queue %s is not stored: %s", self._options.queue, error)
             del self._schedules[0]
 
-    def _lease_jobs(self, had_jobs: bool) -> bool:
-        """Requests jobs, and returns whether more may be ready. It waits for them only if the queue seems empty."""
+    def _lease_jobs(self, had_jobs: bool, is_woken: bool) -> bool | None:
+        """Requests jobs, and returns whether more may be ready, or None if it has sent no request.
+
+        It waits for jobs only if the queue seems empty.
+        """
+        session = None if self._opening else self._session.id
         with self._slots.lock:
-            if (count := min(self._slots.limit - self._slots.used, LEASES_MAX)) <= 0:
-                return had_jobs
-            is_short = had_jobs or not self._session
-            ended = self._take_ended() if is_short and self._session else []
+            if (count := min(self._slots.limit - self._slots.used, LEASES_MAX)) <= 0 or self.stopping.is_set():
+                return None
+            is_short = had_jobs or not session
+            ended = self._take_ended() if is_short and session else []
             reserved = count if is_short else 0
             self._slots.used += reserved
-            self._expect_request(is_short and bool(self._session))
+            self._expect_request(is_short and bool(session))
         try:
-            response = self._request_jobs(count, is_short, ended)
+            wait = (WOKEN_SECONDS if is_woken else 0) if is_short else POLL_SECONDS
+            response = self._request_jobs(session, count, wait, ended)
         except BaseException:
             self._slots.free(reserved)
             raise
-        session, grants = response.body["session"], response.body["leases"]
-        self._session = session or self._session
-        attempts = [Attempt(grant, session, response.sent, response.text, index) for index, grant in enumerate(grants)]
+        granted, grants = response.body["session"], response.body["leases"]
+        attempts = [Attempt(grant, granted, response.sent, response.text, index) for index, grant in enumerate(grants)]
         with self._slots.lock:
             self._slots.free(reserved - len(attempts))
-            self._hold(attempts)
+            self._attempts.update(attempts)
+            # `settle` can run in a signal handler, which must not start a thread.
+            if attempts and not self._is_settling:
+                self._is_settling = True
+                self.spawn(self._settle_alone)
             self._expect_request(len(attempts) == count)
+        if granted:
+            self._session.hold(granted, response.sent, attempts)
+        if self._stopped.is_set():
+            self._session.drop(attempts)
         # The time that the request has waited counts toward its leases.
         if any(now() - response.sent > attempt.seconds / 4 for attempt in attempts):
-            self._heartbeat(session)
+            self._session.heartbeat(granted)
         for attempt in attempts:
             if self.stopping.is_set():
                 attempt.lease.end("shutdown")
             self._begin(attempt)
         return len(attempts) == count
 
-    def _request_jobs(self, count: int, is_short: bool, ended: list[Ended]) -> Response:
-        request = self._request | {"session": self._session, "max": count}
-        if not self._session:
+    def _request_jobs(self, session: str | None, count: int, wait: float, ended: list[Ended]) -> Response:
+        request = self._request | {"session": session, "max": count}
+        if not session:
             return self._open_session(request)
-        wait = 0 if is_short else POLL_SECONDS
         body, items = to_json(request | {"wait_ms": round(wait * 1000)}), []
         body = b"{%s,%s" % (lists(ended), body[1:]) if ended else body
         try:
@@ -241,6 +311,8 @@ class Holder:
             items = response.body.get("settled", [])
             return response
         except QuorateError as error:
+            if error.code == "session_expired":
+                self._session.expire(session)
             if not (ended and error.code in ("too_large", "invalid_argument")):
                 raise
             # An outcome is the cause.
@@ -267,12 +339,6 @@ class Holder:
         self._opening = None
         return response
 
-    def _hold(self, attempts: list[Attempt]) -> None:
-        self._attempts.update(attempts)
-        if attempts and (interval := min(attempt.seconds for attempt in attempts) / 4) < self._interval:
-            self._interval = interval
-            self._must_renew.notify()
-
     def _take_ended(self) -> list[Ended]:
         taken, self._ended = first_request(self._ended)
         return taken
@@ -280,10 +346,14 @@ class Holder:
     def _settle_alone(self) -> None:
         while True:
             with self._must_settle:
-                self._must_settle.wait_for(lambda: self._stopped.is_set() or (self._ended and not self._requests_soon))
-                if self._stopped.is_set():
+                self._must_settle.wait_for(
+                    lambda: self._stopped.is_set() or (self._ended and not self._requests_soon), OUTCOME_SECONDS
+                )
+                if self._stopped.is_set() or not self._attempts:
+                    self._is_settling = False
                     return
-                ended = self._take_ended()
+                if not (ended := self._take_ended()):
+                    continue
             try:
                 items = run(self._client.call("POST", "leases/settle", b"{%s}" % lists(ended))).body["items"]
             except QuorateError:
@@ -292,12 +362,15 @@ class Holder:
 
     def _conclude(self, ended: list[Ended], items: list[Mapping[str, Any]]) -> None:
         """Repeats each outcome that is not recorded on its own. It takes a slot, so that such outcomes cannot pile up."""
-        recorded = {item["lease_id"] for item in items if item["settled"]}
+        leases = {item["lease_id"] for item in items if item["settled"]}
+        recorded = [attempt for attempt, _ in ended if attempt.lease_id in leases]
+        for attempt in recorded:
+            attempt.settled(None)
+        self._session.drop(recorded)
         with self._slots.lock:
+            self._attempts.difference_update(recorded)
             for attempt, outcome in ended:
-                if attempt.lease_id in recorded:
-                    self._attempts.remove(attempt)
-                else:
+                if attempt.lease_id not in leases:
                     self._slots.used += 1
                     self.spawn(partial(self._repeat, attempt, outcome))
             if self.stopping.is_set():
@@ -307,30 +380,7 @@ class Holder:
         try:
             settle(self._client, attempt, outcome, self._stopped)
         finally:
+            self._session.drop([attempt])
             with self._slots.lock:
                 self._attempts.remove(attempt)
                 self._slots.free(1)
-
-    def _keep_alive(self) -> None:
-        last = now()
-        while not self._stopped.is_set():
-            with self._must_renew:
-                self._interval = min([HEARTBEAT_SECONDS] + [attempt.seconds / 4 for attempt in self._attempts])
-                if (left := last + self._interval - now()) > 0:
-                    self._must_renew.wait(left)
-                    continue
-                # The slots may have shrunk while an outcome was waiting for the next request.
-                self._expect_request(self._requests_soon and not self._ended)
-            last = now()
-            # Each heartbeat has its own thread, so that one that hangs does not delay the next.
-            for session in {attempt.session for attempt in self._held()} | {self._session}:
-                if session:
-                    self.spawn(partial(self._heartbeat, session))
-
-    def _heartbeat(self, session: str) -> None:
-        run(heartbeat(self._client, self._name, session, [it for it in self._held() if it.session == session]))
-
-    def _report_progress(self) -> None:
-        while not self._stopped.wait(HEARTBEAT_SECONDS):
-            for attempt in self._held():
-                attempt.report_progress(self._client)

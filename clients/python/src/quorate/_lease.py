@@ -53,7 +53,9 @@ class Lease(Generic[Reason]):
         if self.is_forked:
             return 0.0
         with self._lock:
-            left = self.until - now()
+            # The interpreter can block between these readings, while another process renews the lease.
+            moment = now()
+            left = self.until - moment
             if left <= 0:
                 self.end(self._expired)
             return 0.0 if self._reason else left

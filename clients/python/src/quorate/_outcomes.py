@@ -40,7 +40,6 @@ def settle(client: Client, attempt: Attempt, outcome: Outcome, stopped: threadin
     while not stopped.is_set():
         try:
             run(client.call("POST", f"leases/{attempt.lease_id}/{outcome.kind}", outcome.body))
-            return
         except QuorateError as error:
             if error.code in ("too_large", "invalid_argument"):
                 log.error("the outcome of job %s cannot be stored: %s", attempt.job_id, error)
@@ -48,7 +47,9 @@ def settle(client: Client, attempt: Attempt, outcome: Outcome, stopped: threadin
                 outcome = Outcome.unstorable(error) if is_result else Outcome.of("fail", error=limited(str(error)))
             elif isinstance(error, Rejected) and error.code != "unauthenticated":
                 log.warning("the outcome of job %s is not recorded: %s", attempt.job_id, error)
-                return
+                return attempt.settled(error)
             else:
                 outage.failed(error)
             stopped.wait(RETRY_SECONDS)
+        else:
+            return attempt.settled(None)

@@ -1,9 +1,12 @@
 """The addresses of a cluster, its credentials, and the idle connections to it."""
 
+import copy
 import os
 import ssl
 import weakref
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -11,6 +14,7 @@ from ._errors import OutcomeUnknown, Unavailable
 from ._http import Connection, FileError, Request
 from ._io import Io
 from ._time import now
+from ._tls import Recipe, context_from_files, recipe_of
 from ._token import read_token
 
 # A server closes a connection after 30 idle seconds.
@@ -77,9 +81,10 @@ class Servers:
         if not self._addresses:
             raise ValueError("the list of servers is empty; write http://HOST:PORT")
         self._default_port, self._token, self._ssl_context = default_port, token, ssl_context
-        self._token_file, self._ca, self._cert, self._key = (
-            _variable(f"QUORATE_SERVERS_{name}") for name in ("TOKEN_FILE", "CA", "CERT", "KEY")
-        )
+        self._files = tuple(_variable(f"QUORATE_SERVERS_{name}") for name in ("TOKEN_FILE", "CA", "CERT", "KEY"))
+        self._token_file = self._files[0]
+        self._new_context: Recipe = partial(context_from_files, *self._files[1:])
+        self.is_incomplete_copy = False
         self.current = 0
         self._open_pools()
         # A wrong file is reported now, and not as an outage.
@@ -100,6 +105,19 @@ class Servers:
 
     def __len__(self) -> int:
         return len(self._addresses)
+
+    def identity(self) -> Hashable:
+        """Returns a value that is equal for the same servers with the same credentials."""
+        return tuple(map(self._address, range(len(self)))), self._token, self._files, self._ssl_context
+
+    def for_keeper(self) -> "Servers":
+        """Returns a copy that another process can use."""
+        servers = copy.copy(self)
+        servers._addresses = list(map(self._address, range(len(self))))
+        if self._ssl_context:
+            servers._new_context, is_exact = recipe_of(self._ssl_context)
+            servers._ssl_context, servers.is_incomplete_copy = None, not is_exact
+        return servers
 
     def leave(self, server: int) -> None:
         """Turns to the next server, unless another request has done so already."""
@@ -152,16 +170,15 @@ class Servers:
 
     def _tls(self) -> ssl.SSLContext:
         """Reads the files each time, so that certificates can be renewed."""
-        if self._ssl_context:
-            return self._ssl_context
-        context = ssl.create_default_context(cafile=self._ca)
-        if self._cert:
-            context.load_cert_chain(self._cert, self._key)
-        return context
+        return self._ssl_context or self._new_context()
 
 
 def _take(pool: list[_Idle], owner: object, address: _Address) -> Connection | None:
     """Returns a connection that the caller can use, and closes those that it passes over."""
+    # The newest connection is used first, so the others would stay open after a burst.
+    with suppress(IndexError):
+        while now() - pool[0].since >= IDLE_MAX:
+            pool.pop(0).connection.close()
     while True:
         try:
             connection, its_owner, its_address, since = pool.pop()

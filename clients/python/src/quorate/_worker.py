@@ -199,18 +199,22 @@ def _shut_down_all(workers: list[Worker[Any]]) -> None:
 
 
 class _Threads:
-    """Has a thread for each slot."""
+    """Has a thread for each slot that it has used."""
 
     def __init__(self, worker: Worker[Any]) -> None:
         self._ready: SimpleQueue[Attempt | None] = SimpleQueue()
-        self._count = worker._slots
-        self.holder = Holder(worker._options, Slots(self._count), self._ready.put)
+        self._slots, self._count = Slots(worker._slots), 0
+        self.holder = Holder(worker._options, self._slots, self._begin)
         self._handler = worker._handler(self.holder.stopping.is_set)
 
     def start(self) -> None:
-        for _ in range(self._count):
-            self.holder.spawn(self._work)
         self.holder.start()
+
+    def _begin(self, attempt: Attempt) -> None:
+        if self._count < min(self._slots.used, self._slots.limit):
+            self._count += 1
+            self.holder.spawn(self._work)
+        self._ready.put(attempt)
 
     def _work(self) -> None:
         while attempt := self._ready.get():
@@ -220,7 +224,7 @@ class _Threads:
         try:
             self.holder.shut_down()
         finally:
-            for _ in range(self._count):
+            for _ in range(self._slots.limit):
                 self._ready.put(None)
 
 
