@@ -67,6 +67,18 @@ def is_ready(ops: str) -> bool:
     return False
 
 
+def _state_and_parent(process: int | str) -> tuple[str, int]:
+    try:
+        state, parent, *_ = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
+    except OSError:
+        return "Z", 0
+    return state, int(parent)
+
+
+def has_ended(process: int | str) -> bool:
+    return _state_and_parent(process)[0] == "Z"
+
+
 class Process:
     """A process whose stdout and stderr are in one file."""
 
@@ -76,6 +88,15 @@ class Process:
             self._child = subprocess.Popen(
                 command, cwd=directory, env={**os.environ, **env}, stdout=log, stderr=log, start_new_session=True
             )
+        self.pid = self._child.pid
+
+    def family(self) -> list[int]:
+        """Returns the IDs of this process and of its descendants."""
+        parents = {int(name): _state_and_parent(name)[1] for name in os.listdir("/proc") if name.isdigit()}
+        found = [self.pid]
+        for member in found:
+            found.extend(process for process, parent in parents.items() if parent == member)
+        return found
 
     @property
     def output(self) -> str:
@@ -141,12 +162,19 @@ class Test(unittest.TestCase):
         leader = until(lambda: api(servers[0], "GET", "/v1/info")["leader"])["node_id"] - 1
         return {servers[index % 3]: nodes[index % 3] for index in range(leader, leader + 3)}
 
-    def proxy(self, server: str, deliver: Callable[[str, bytes], bool]) -> str:
-        """Starts a proxy, and returns its address. It drops a response unless `deliver(path, body)` is true."""
+    def proxy(
+        self, server: str, deliver: Callable[[str, bytes], bool], accept: Callable[[str, bytes], bool] | None = None
+    ) -> str:
+        """Starts a proxy, and returns its address. It drops a response unless `deliver(path, body)` is true.
+
+        `accept` does the same for a request.
+        """
 
         class Handler(BaseHTTPRequestHandler):
             def forward(self) -> None:
                 request = self.rfile.read(int(self.headers["Content-Length"] or 0))
+                if accept and not accept(self.path, request):
+                    return
                 with suppress(OSError), closing(http.client.HTTPConnection(server, timeout=TIMEOUT)) as connection:
                     connection.request(self.command, self.path, request, dict(self.headers))
                     response = connection.getresponse()

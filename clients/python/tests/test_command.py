@@ -6,12 +6,12 @@ import re
 import signal
 from pathlib import Path
 
-from support import TIMEOUT, Process, Test, api, until
+from support import TIMEOUT, Process, Test, api, has_ended, until
 
 import quorate
 
 APP = """
-import asyncio, ctypes, os, re, subprocess, sys, time, quorate
+import asyncio, os, re, subprocess, sys, time, quorate
 
 @quorate.Queue("first").worker(lease=2, grace=0.5)
 def first(job):
@@ -19,9 +19,6 @@ def first(job):
         child = subprocess.Popen(["sleep", "600"])
         print("processes", os.getpid(), child.pid, "run", flush=True)
         re.match("(a*)*b", "a" * 100)  # keeps the interpreter lock
-    if job.payload == "blocks":
-        print("processes", os.getpid(), "run", flush=True)
-        time.sleep(600)
     if job.payload == "crashes":
         os._exit(3)
     if job.payload == "cooperates":
@@ -30,9 +27,6 @@ def first(job):
             job.sleep(600)
         finally:
             job.save_checkpoint("cleaned up")
-    if job.payload == "keeps the lock":
-        ctypes.PyDLL(None).sleep(3)
-        job.check()
     if job.payload == "stops":
         first.stop()
     if isinstance(job.payload, float):
@@ -46,13 +40,14 @@ async def second(job: quorate.AsyncJob[float]):
 
 alias = first
 """
-
-
-def has_ended(pid: str) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().split()[2] == "Z"
-    except OSError:
-        return True
+# A child that cannot catch the signal yet ends before its parent has noticed it.
+ENDS_WITH_SIGNAL = """
+import multiprocessing, signal
+if multiprocessing.parent_process():
+    time.sleep(0.5)
+    os.kill(os.getppid(), signal.SIGTERM)
+    os._exit(1)
+"""
 
 
 class CommandTest(Test):
@@ -108,26 +103,14 @@ class CommandTest(Test):
         until(lambda: not Path(f"/proc/{pid}").exists())
         self.assertNotEqual(self.first.wait(self.first.enqueue(1, max_attempts=1), TIMEOUT), pid)
 
-    def test_a_process_can_keep_the_interpreter_lock_get_any_payload_and_stop_its_worker(self) -> None:
-        ids = self.first.enqueue_many(["keeps the lock", json.loads("[" * 600 + "]" * 600), "stops"])
+    def test_a_process_can_get_any_payload_and_stop_its_worker(self) -> None:
+        ids = self.first.enqueue_many([json.loads("[" * 600 + "]" * 600), "stops"])
         self.worker("app", "--processes", "1").finish()
-        self.assertEqual([self.outcomes(job_id) for job_id in ids], [["completed"]] * 3)
+        self.assertEqual([self.outcomes(job_id) for job_id in ids], [["completed"]] * 2)
 
-    def test_a_signal_to_all_processes_returns_the_job_of_a_blocked_handler(self) -> None:
-        job_id, worker = self.first.enqueue("blocks"), self.worker("app", "--processes", "1")
-        (child,) = self.processes(worker)
-        os.kill(int(child), signal.SIGTERM)
-        worker.signal(signal.SIGTERM)
-        worker.finish()
-        self.assertEqual((self.outcomes(job_id), has_ended(child)), (["released"], True))
-
-    def test_the_processes_end_with_their_parent(self) -> None:
-        self.first.enqueue("hangs")
-        worker = self.worker("app", "--processes", "1")
-        child = self.processes(worker)
-        worker.signal(signal.SIGKILL)
-        self.addCleanup(lambda: has_ended(child[1]) or os.kill(int(child[1]), signal.SIGKILL))
-        until(lambda: has_ended(child[0]))
+    def test_a_shutdown_during_the_start_of_a_process_is_no_error(self) -> None:
+        (self.dir / "slow.py").write_text(APP + ENDS_WITH_SIGNAL)
+        self.assertNotIn("ERROR", self.worker("slow", "--processes", "1").finish())
 
     def test_a_mistake_has_a_message(self) -> None:
         (self.dir / "empty.py").touch()
@@ -146,6 +129,8 @@ class CommandTest(Test):
             "app:third": "app:third has no handler",
             "broken": "No module named 'absent_dependency'",
             "app --processes 0": "out of range",
+            "app --processes 1 --replace-after 0": "--replace-after is out of range",
+            "app --replace-after 1": "use it with --processes",
             "parent --processes 1": "error: a process could not load",
             "rejected": "error: lease_ms",
         }

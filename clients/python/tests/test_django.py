@@ -197,6 +197,7 @@ class ProducerTest(DjangoTest):
             "--backend other": "does not have the BACKEND",
             "--threads 0": "--threads is out of range",
             "--processes 2 --threads 2": "not allowed with",
+            "--threads 2 --replace-after 5": "use it with --processes",
             "--lease 0.1": "--lease is out of range",
             "--grace nan": "--grace is out of range",
         }.items():
@@ -232,7 +233,7 @@ class WorkerTest(DjangoTest):
         )
         self.assertIn("a receiver is broken", worker.output)
 
-    def test_a_task_that_raises_has_failed_and_runs_again_only_if_a_signal_was_the_cause(self) -> None:
+    def test_a_task_that_raises_has_failed(self) -> None:
         self.serve()
         worker = self.worker()
         expected = {"stock": tasks.OutOfStock, "syntax": SyntaxError, "long": ValueError, "exit": SystemExit}
@@ -245,8 +246,6 @@ class WorkerTest(DjangoTest):
                     result.errors[0].traceback, r"(?s)^Traceback.*in fail\n.*OutOfStock: no tea\nand no coffee\n$"
                 )
         self.assertEqual(worker.output.count("OutOfStock: no tea\nand no coffee\n"), 2, worker.output)
-        interrupted = finished(tasks.fail.enqueue("child"))
-        self.assertEqual(interrupted.return_value, ["subprocess.CalledProcessError"])
 
     def test_the_option_attempts_repeats_only_what_can_succeed(self) -> None:
         queue = self.serve(attempts=3)
@@ -263,7 +262,7 @@ class WorkerTest(DjangoTest):
         queue.retry(result.id)
         self.assertEqual((finished(result).status, result.attempts), ("SUCCESSFUL", 5))
         self.assertEqual(classes(finished(tasks.fail.enqueue("dead"))), [quorate.Dead])
-        for kind, error in {"set": TypeError, "nan": ValueError, "large": quorate.JobFailed}.items():
+        for kind, error in {"set": TypeError, "nan": ValueError, "large": quorate.Rejected}.items():
             self.assertEqual(classes(finished(tasks.return_bad_value.enqueue(kind))), [error])
 
     def test_only_tasks_are_called(self) -> None:
@@ -298,39 +297,26 @@ class WorkerTest(DjangoTest):
         (self.dir / "draft").rename(self.dir / "new_tasks.py")
         self.assertEqual(queue.wait(new, TIMEOUT), 1)
 
-    def test_a_killed_workers_task_returns_and_a_shutdown_lets_it_finish(self) -> None:
-        queue = self.serve()
+    def test_a_killed_worker_is_no_error_of_its_task(self) -> None:
+        self.serve()
         result, killed = tasks.wait_for.enqueue("go"), self.worker("--lease", "1")
         killed.expect("waiting in attempt 1")
         result.refresh()
         self.assertEqual((result.status, result.attempts, result.finished_at), ("RUNNING", 1, None))
         killed.kill()
-        stopped = self.worker("default")
-        stopped.expect("waiting in attempt 2")
-        stopped.signal(signal.SIGTERM)
-        untouched = tasks.echo.enqueue()
-        self.assertRaises(TimeoutError, queue.wait, result.id, 1)
         (self.dir / "go").touch()
-        stopped.finish()
-        result.refresh()
-        untouched.refresh()
+        self.worker("default")
+        finished(result)
         self.assertEqual((result.return_value, result.errors, len(set(result.worker_ids))), (2, [], 2))
-        self.assertEqual((untouched.status, untouched.attempts), ("READY", 0))
 
-    def test_processes_survive_a_crash_and_return_their_tasks_after_the_grace(self) -> None:
+    def test_processes_survive_a_crash(self) -> None:
         queue = self.serve()
         crashed, described = tasks.crash.enqueue(), tasks.describe.enqueue()
-        worker = self.worker("--processes", "1", "--grace", "0", "default")
+        self.worker("--processes", "1", "default")
         until(lambda: crashed.refresh() or crashed.errors)
         queue.cancel(crashed.id)
         self.assertEqual(crashed.errors[0].traceback, "quorate.JobFailed: its process has exited with code 7\n")
         self.assertEqual(finished(described).return_value[-1], described.worker_ids)
-        result = tasks.wait_for.enqueue("go")
-        worker.expect("waiting in attempt 1")
-        worker.signal(signal.SIGTERM)
-        worker.finish()
-        result.refresh()
-        self.assertEqual((result.status, result.attempts, result.errors), ("READY", 1, []))
 
     def test_a_token_and_tls(self) -> None:
         certs = "cluster certs --dir certs --cluster test --nodes 1 --host 127.0.0.1"

@@ -21,16 +21,20 @@ from typing import Any
 from ._attempt import RELEASE, Attempt, Outcome
 from ._client import log
 from ._errors import CancelReason
-from ._exceptions import stopped
-from ._holder import HEARTBEAT_SECONDS, Holder
+from ._exceptions import failure, stopped
+from ._handler import Handler
+from ._holder import Holder
 from ._io import run
 from ._lease import Lease
+from ._session import HEARTBEAT_SECONDS
 from ._signals import SPREAD_SECONDS, first_signal
 from ._time import now
 from ._worker import Worker
 
 # The time in which a handler can end by itself after its lease has ended.
 KILL_SECONDS = 1.0
+# The time in which a child without a job can run its exit handlers, which send the last logs and traces.
+EXIT_SECONDS = 5.0
 # The longest time until a child learns of a change of its lease.
 FORWARD_SECONDS = 0.05
 PR_SET_PDEATHSIG = 1
@@ -56,12 +60,14 @@ class Child:
         context = multiprocessing.get_context("spawn")
         self._pipe, its_end = context.Pipe()
         self._until = context.RawValue("d")
-        self._process = context.Process(target=_child_main, args=[load, its_end, self._until], name="quorate-worker")
+        self._is_stopping = context.RawValue("b")
+        arguments = [load, its_end, self._until, self._is_stopping]
+        self._process = context.Process(target=_child_main, args=arguments, name="quorate-worker")
         self._process.start()
         its_end.close()
 
     def is_alive(self) -> bool:
-        return self._process.is_alive()
+        return not self._pipe.closed and self._process.is_alive()
 
     def wait_until_ready(self) -> object:
         """Returns the queues of the child, or None if it has ended."""
@@ -96,6 +102,7 @@ class Child:
         while not self._pipe.poll(FORWARD_SECONDS):
             if not self.is_alive() or (kill_at and now() >= kill_at):
                 return None
+            self._is_stopping.value = holder.stopping.is_set()
             if not (reason := lease.reason()):
                 self._until.value = lease.until
             elif not kill_at:
@@ -112,6 +119,8 @@ class Child:
             if patience:
                 self._pipe.send(None)
         self._process.join(patience)
+        if patience and self.is_alive():
+            log.warning("process %s is killed, because a thread or an exit handler delays its end", self._process.pid)
         self.kill()
         self._process.join()
         self._pipe.close()
@@ -124,7 +133,7 @@ class Child:
         self._process.kill()
 
 
-def _child_main(load: Load, pipe: Connection, until: Any) -> None:
+def _child_main(load: Load, pipe: Connection, until: Any, is_stopping: Any) -> None:
     if sys.platform != "win32":
         os.setsid()
     if sys.platform == "linux":
@@ -133,10 +142,11 @@ def _child_main(load: Load, pipe: Connection, until: Any) -> None:
             import ctypes
 
             ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
     # A service manager signals all processes, but the parent decides when a handler stops.
-    with first_signal() as is_signaled:
+    with first_signal(until_exit=True):
         workers = load()
-        handlers = [worker._handler(is_signaled) for worker in workers]
+        handlers = [worker._handler(lambda: bool(is_stopping.value)) for worker in workers]
         tasks: SimpleQueue[tuple[int, Attempt] | None] = SimpleQueue()
         threading.Thread(target=_listen, args=[pipe, until, tasks], daemon=True).start()
         running: list[Callable[[], None]] = []
@@ -147,14 +157,33 @@ def _child_main(load: Load, pipe: Connection, until: Any) -> None:
             handler, attempt = handlers[task[0]], task[1]
             running[:] = [partial(attempt.report_progress, workers[task[0]]._options.client)]
             if handler.is_async:
-                outcome = loop.run_until_complete(handler.execute_on_loop(attempt))
+                outcome = loop.run_until_complete(_execute_on_loop(handler, attempt))
             else:
                 outcome = run(handler.execute(attempt))
             running.clear()
             # The shared time will belong to the next job.
             attempt.lease.end("expired")
             pipe.send((outcome, any(worker._must_stop for worker in workers)))
+        loop.run_until_complete(_end_tasks())
         loop.close()
+
+
+async def _execute_on_loop(handler: Handler, attempt: Attempt) -> Outcome:
+    try:
+        return await handler.execute_on_loop(attempt)
+    except KeyboardInterrupt as error:
+        # SIGINT raises nothing in a child, so this is an exception of the handler.
+        log.exception("job %s has failed", attempt.job_id)
+        return failure(error)
+
+
+async def _end_tasks() -> None:
+    """Lets the tasks and generators that handlers have left behind clean up, as `asyncio.run` does."""
+    others = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in others:
+        task.cancel()
+    await asyncio.gather(*others, return_exceptions=True)
+    await asyncio.get_running_loop().shutdown_asyncgens()
 
 
 def _listen(pipe: Connection, until: Any, tasks: "SimpleQueue[tuple[int, Attempt] | None]") -> None:

@@ -11,16 +11,11 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
+from . import _arguments
+from ._arguments import LOG_FORMAT, UsageError
 from ._client import log
 from ._errors import QuorateError
-from ._processes import run_in_processes
-from ._worker import Worker, is_importing, run_workers
-
-PROCESSES_MAX = 1000
-
-
-class _UsageError(Exception):
-    pass
+from ._worker import Worker, is_importing
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -32,12 +27,7 @@ def _parser() -> argparse.ArgumentParser:
     worker.add_argument(
         "modules", nargs="+", metavar="MODULE", help="such as app or shop.jobs; app:mail is one handler"
     )
-    worker.add_argument(
-        "--processes",
-        type=int,
-        metavar="N",
-        help="run N jobs at a time in total, each in a process that is killed at the time limit, instead of in threads",
-    )
+    _arguments.add(worker, "jobs")
     worker.add_argument("--log-level", choices=["debug", "info", "warning", "error"], default="info")
     return parser
 
@@ -46,7 +36,7 @@ def _workers_of(target: str) -> list[Worker[Any]]:
     name, _, only = target.partition(":")
     if name.endswith(".py"):
         name = os.path.normpath(name[:-3]).replace(os.sep, ".")
-    missing = _UsageError(f"there is no module {name!r}; run the command in the directory from which you import it")
+    missing = UsageError(f"there is no module {name!r}; run the command in the directory from which you import it")
     if not name or name.startswith("."):
         raise missing
     importing = is_importing.set(True)
@@ -60,39 +50,33 @@ def _workers_of(target: str) -> list[Worker[Any]]:
         is_importing.reset(importing)
     for key, it in vars(module).items():
         if type(it) is FunctionType and isinstance(inspect.unwrap(it), Worker):
-            raise _UsageError(f"{name}:{key} has a decorator above @queue.worker, which would not run; move it below")
+            raise UsageError(f"{name}:{key} has a decorator above @queue.worker, which would not run; move it below")
     workers = [it for key, it in vars(module).items() if issubclass(type(it), Worker) and only in ("", key)]
     if not workers:
-        raise _UsageError(f"{target} has no handler; define or import one there, with the decorator @queue.worker()")
+        raise UsageError(f"{target} has no handler; define or import one there, with the decorator @queue.worker()")
     return workers
 
 
 def load(targets: Sequence[str], log_level: str) -> list[Worker[Any]]:
     """Imports the application. A log that it has set up stays as it is."""
     workers = list(dict.fromkeys(worker for target in targets for worker in _workers_of(target)))
-    logging.basicConfig(level=log_level.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    logging.basicConfig(level=log_level.upper(), format=LOG_FORMAT)
     return workers
 
 
 def main() -> int:
     parser = _parser()
     arguments = parser.parse_args()
-    if arguments.processes is not None and not 1 <= arguments.processes <= PROCESSES_MAX:
-        parser.error(f"--processes is out of range; use 1 to {PROCESSES_MAX}")
     load_workers = partial(load, arguments.modules, arguments.log_level)
     try:
+        _arguments.check(vars(arguments))
         workers = load_workers()
-    except _UsageError as error:
+    except UsageError as error:
         parser.error(str(error))
     log.info("working on %s", ", ".join(worker._options.queue for worker in workers))
     try:
-        if arguments.processes:
-            run_in_processes(load_workers, workers, arguments.processes)
-        else:
-            run_workers(workers)
+        _arguments.run(vars(arguments), workers, load_workers)
     except QuorateError as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
-    except KeyboardInterrupt:
-        return 130
     return 0

@@ -5,7 +5,7 @@ import os
 import sys
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 from ._attempt import ERROR_BYTES, RELEASE, Outcome, limited
 from ._client import log
@@ -20,34 +20,58 @@ _GROUP_NAME = "BaseExceptionGroup"
 Verdict = Dead | Cancelled | Retry
 
 
+def verdict_now(error: BaseException, lease: Lease[CancelReason], is_stopping: bool) -> Verdict | None:
+    """Returns what an exception means for its job, or None for an ordinary failure.
+
+    In a group, `Dead` decides, and then `Cancelled`. `Retry` decides only if nothing else has failed.
+    """
+    errors = list(_leaves(error))
+    if dead := [it for it in errors if isinstance(it, Dead)]:
+        return dead[0]
+    for member in errors:
+        # A pool can pass on the exception of a forked child, which each further attempt would raise again.
+        if isinstance(member, Cancelled) and member.reason != "forked":
+            return member
+        if isinstance(member, asyncio.CancelledError) and (reason := lease.reason()):
+            return Cancelled(reason)
+    if len(retries := [it for it in errors if isinstance(it, Retry)]) == len(errors):
+        return max(retries, key=lambda it: it.delay)
+    return Cancelled("shutdown") if is_stopping and _may_be_shutdown(error) else None
+
+
 async def verdict_of(
     error: BaseException,
     lease: Lease[CancelReason],
     is_stopping: Callable[[], bool],
     sleep: Callable[[float], Awaitable[None]],
 ) -> Verdict | None:
-    """Returns what an exception means for its job, or None for an ordinary failure.
-
-    In a group, `Dead` decides, and then `Cancelled`. `Retry` decides only if nothing else has failed.
-    """
-    errors = list(leaves(error))
-    for kind in Dead, Cancelled:
-        for member in errors:
-            if isinstance(member, kind):
-                return member
-    if len(retries := [it for it in errors if isinstance(it, Retry)]) == len(errors):
-        return max(retries, key=lambda it: it.delay)
-    is_cancelled = any(isinstance(it, asyncio.CancelledError) for it in errors)
-    if is_cancelled and (reason := lease.reason()):
-        return Cancelled(reason)
-    if not is_cancelled and not any(map(is_end_of_child, errors)):
-        return None
-    # A signal to all processes, or the cancellation of all tasks, can reach the handler before the worker.
-    end = now() + SPREAD_SECONDS
-    while not is_stopping() and now() < end:
+    """Is `verdict_now`, but waits for a shutdown that may have reached the handler before the worker."""
+    end = now() + (SPREAD_SECONDS if _may_be_shutdown(error) else 0)
+    while (verdict := verdict_now(error, lease, is_stopping())) is None and now() < end:
         with suppress(asyncio.CancelledError):
             await sleep(SPREAD_SECONDS / 50)
-    return Cancelled("shutdown") if is_stopping() else None
+    return verdict
+
+
+def _may_be_shutdown(error: BaseException) -> bool:
+    """A shutdown can signal all processes, or cancel all tasks."""
+    return any(is_end_of_child(it) or isinstance(it, asyncio.CancelledError) for it in _leaves(error))
+
+
+@contextmanager
+def cancelled_at_end(lease: Lease[CancelReason]) -> Iterator[None]:
+    """Cancels the current task of asyncio if the lease ends within the block."""
+
+    async def watch() -> None:
+        await lease.wait_on_loop(float("inf"))
+        if task:
+            task.cancel()
+
+    task, watcher = asyncio.current_task(), asyncio.create_task(watch())
+    try:
+        yield
+    finally:
+        watcher.cancel()
 
 
 def outcome_of(verdict: Verdict, job_id: str) -> Outcome:
@@ -71,9 +95,9 @@ def failure(error: BaseException, **fields: object) -> Outcome:
     summary = type(error).__name__
     with suppress(BaseException):
         if isinstance(error, (Dead, Retry)):
-            summary = str(error)
+            summary = text_of(error)
         else:
-            summary = "\n".join("".join(traceback.format_exception_only(it)).strip() for it in leaves(error))
+            summary = "\n".join("".join(traceback.format_exception_only(it)).strip() for it in _leaves(error))
     return Outcome.of("fail", error=limited(summary), log_tail=trace_of(error)[-2 * ERROR_BYTES :], **fields)
 
 
@@ -88,7 +112,7 @@ def text_of(error: BaseException) -> str:
     """Even the conversion of an exception to a text can fail."""
     with suppress(BaseException):
         return limited(str(error))
-    return ""
+    return f"{type(error).__name__} has no text, because str() fails"
 
 
 def trace_of(error: BaseException) -> str:
@@ -108,15 +132,15 @@ def exit_if_forked(process: int) -> None:
     error = sys.exc_info()[1]
     if isinstance(error, SystemExit) and isinstance(error.code, int | None):
         os._exit(error.code or 0)
-    if error:
+    if error is not None:
         with suppress(BaseException):
             traceback.print_exception(error)
-    os._exit(1 if error else 0)
+    os._exit(0 if error is None else 1)
 
 
-def leaves(error: BaseException) -> Iterator[BaseException]:
+def _leaves(error: BaseException) -> Iterator[BaseException]:
     if any(base.__name__ == _GROUP_NAME for base in type(error).__mro__):
         for member in getattr(error, "exceptions", ()):
-            yield from leaves(member)
+            yield from _leaves(member)
     else:
         yield error

@@ -22,8 +22,11 @@ _forking = threading.local()
 
 
 @contextmanager
-def first_signal() -> Iterator[Callable[[], bool]]:
-    """Yields a function that returns whether a signal has arrived. Only the main thread can catch signals."""
+def first_signal(until_exit: bool = False) -> Iterator[Callable[[], bool]]:
+    """Yields a function that returns whether a signal has arrived. Only the main thread can catch signals.
+
+    With `until_exit`, the signal is also caught after the block, while the exit handlers run.
+    """
     if threading.current_thread() is not threading.main_thread():
         yield lambda: False
         return
@@ -41,7 +44,8 @@ def first_signal() -> Iterator[Callable[[], bool]]:
             signal.signal(number, on_signal)
         yield lambda: has_arrived
     finally:
-        _restore()
+        if not until_exit:
+            _restore()
 
 
 def is_end_of_child(error: BaseException | None) -> bool:

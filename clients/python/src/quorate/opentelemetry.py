@@ -3,18 +3,16 @@
 The spans have the names and attributes of those that `quorate work` exports.
 """
 
-import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from ._attempt import limited
-from ._errors import Cancelled, Dead, Retry
-from ._exceptions import leaves
+from ._errors import Cancelled, Retry
+from ._exceptions import text_of, verdict_now
 from ._hooks import Enqueue, Hook
 from ._job import BaseJob
 
@@ -79,21 +77,12 @@ def _attributes(job: BaseJob[Any]) -> dict[str, str | int]:
 
 
 def _record_error(span: trace.Span, job: BaseJob[Any], error: BaseException) -> None:
-    if _is_release(job, list(leaves(error))):
+    verdict = verdict_now(error, job._lease, job._is_stopping())
+    if isinstance(verdict, Retry) or (isinstance(verdict, Cancelled) and verdict.reason != "revoked"):
         span.set_attribute("quorate.job.outcome", "released")
     else:
         span.set_attributes({"quorate.job.outcome": "failed", "error.type": type(error).__qualname__})
-        span.set_status(trace.StatusCode.ERROR, limited(str(error) or job._lease.reason() or type(error).__qualname__))
-        span.record_exception(error)
-
-
-def _is_release(job: BaseJob[Any], errors: list[BaseException]) -> bool:
-    """Returns whether the attempt does not count as failed, in the order of `Handler._steered`."""
-    if any(isinstance(error, Dead) for error in errors):
-        return False
-    for error in errors:
-        if isinstance(error, Cancelled):
-            return error.reason != "revoked"
-        if isinstance(error, asyncio.CancelledError) and job._lease.reason():
-            return job._lease.reason() != "revoked"
-    return all(isinstance(error, Retry) for error in errors)
+        span.set_status(trace.StatusCode.ERROR, text_of(error) or job._lease.reason() or type(error).__qualname__)
+        # This converts the exception to a text, and an error of that must not replace it.
+        with suppress(Exception):
+            span.record_exception(error)

@@ -3,11 +3,9 @@
 import asyncio
 import math
 import os
-import signal
 import sys
 import time
 from pathlib import Path
-from subprocess import CalledProcessError
 from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
@@ -47,7 +45,6 @@ def fail(context: TaskContext, *kinds: str) -> object:
         "syntax": SyntaxError("bad", ("file", 1, 1, "text")),
         "long": ValueError("ü" * 10_000),
         "exit": SystemExit(3),
-        "child": CalledProcessError(-signal.SIGTERM, "convert"),
         "dead": quorate.Dead("hopeless"),
         "retry": quorate.Retry("later", delay=0),
     }

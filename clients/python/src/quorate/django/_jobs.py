@@ -14,6 +14,8 @@ from django.conf import settings
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
+from .._exceptions import text_of
+from .._handler import NO_INPUTS
 from ._tasks import InvalidTask, Task, TaskError, TaskResult, TaskResultStatus
 
 # Each of these distances from 0 begins another priority of the queue. Small ones are the most common.
@@ -42,10 +44,7 @@ _SUMMARY = re.compile(rf"(?:{re.escape(__name__)}\.{AttemptFailed.__name__}: )?(
 
 def summary(error: BaseException) -> str:
     """Returns the text of a failed attempt, from which `result_of` reads the class."""
-    try:
-        message = str(error)[:SUMMARY_MAX]
-    except Exception:
-        message = ""
+    message = text_of(error)[:SUMMARY_MAX]
     return class_path(error) + (message and f": {message}")
 
 
@@ -111,7 +110,8 @@ def task_of(payload: object, alias: str) -> "Task[..., Any]":
 def result_of(task: "Task[..., Any]", job: Mapping[str, Any], value: object = None) -> "TaskResult[Any]":
     """`job` is in the form of the API. Its payload must have passed `task_of`."""
     payload, status = job["payload"], _STATUS.get(job["state"], "READY")
-    runs = [it for it in job["attempts"] if it["outcome"] != "unclaimed" and not it["error"].startswith(NOT_STARTED)]
+    not_run = NOT_STARTED, NO_INPUTS
+    runs = [it for it in job["attempts"] if it["outcome"] != "unclaimed" and not it["error"].startswith(not_run)]
     failures = [it for it in runs if it["outcome"] in ("failed", "stalled")]
     errors = [_error(it) for it in failures]
     has_died_from_failure = job["state"] == "dead" and failures and failures[-1] is job["attempts"][-1]

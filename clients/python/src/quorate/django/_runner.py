@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import traceback
+import os
 from collections.abc import Mapping
+from contextlib import suppress
+from inspect import iscoroutinefunction
 from typing import Any, NoReturn
 
+from asgiref.sync import async_to_sync
 from django.db import close_old_connections, reset_queries
 from django.utils import timezone
 
-from .. import Dead, Job, Queue, QuorateError, Retry
+from .. import Cancelled, Dead, Job, Queue, QuorateError, Retry
 from .._client import log
-from .._json import to_json
-from .._signals import is_end_of_child
+from .._exceptions import cancelled_at_end, exit_if_forked, original, trace_of, verdict_of
+from .._io import BLOCKING, run
+from .._large import fit_result
 from . import _jobs
 from ._tasks import InvalidTask, Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from .backends import QuorateBackend
@@ -33,7 +37,7 @@ class Runner:
         _clean_up()
         try:
             task, details = self._task(job), self._details(job)
-            return self._run(_jobs.result_of(task, details), details["failures"])
+            return self._run(job, _jobs.result_of(task, details), details["failures"])
         finally:
             _clean_up()
 
@@ -59,42 +63,60 @@ class Runner:
             raise Retry(f"{_jobs.NOT_STARTED}{error}") from error
         # The request can outlast the lease.
         job.check()
-        return details
+        # The response lacks a payload that is in the blob store.
+        return {**details, "payload": job.payload}
 
-    def _run(self, result: TaskResult[Any], failures: int) -> object:
+    def _run(self, job: Job[Any], result: TaskResult[Any], failures: int) -> object:
         # An error in a receiver is logged, and neither prevents nor repeats the task.
         signals.task_started.send_robust(type(self._backend), task_result=result)
-        context = [TaskContext(task_result=result)] if result.task.takes_context else []
         try:
-            value = result.task.call(*context, *result.args, **result.kwargs)
-        except Retry:
-            raise
-        except BaseException as error:
-            # A shutdown also signals the processes that a task has started, which is no fault of the task.
-            options = self._backend._options
-            limit = options.interruptions if is_end_of_child(error) else options.attempts
-            if failures + 1 >= limit or isinstance(error, Dead):
+            value = _call(job, result)
+        except BaseException as raised:
+            verdict = run(verdict_of(raised, job._lease, job._is_stopping, BLOCKING.sleep))
+            if isinstance(verdict, Retry | Cancelled):
+                raise
+            error = original(raised)
+            if verdict is not None or failures + 1 >= self._backend._options.attempts:
                 self._fail(result, error)
             raise _jobs.AttemptFailed(_jobs.summary(error)) from error
         try:
-            to_json(value := normalize_json(value))
+            stored = run(fit_result(job, value := normalize_json(value)))
         except Exception as error:
             # Another attempt would repeat the effects of the task, and fail in the same way.
             self._fail(result, error)
         _jobs.update(result, _return_value=value)
         self._finish(result, "SUCCESSFUL")
-        return value
+        return stored
 
     def _fail(self, result: TaskResult[Any], error: BaseException) -> NoReturn:
         """Must run in an `except` block, because the receivers read the exception from `sys.exc_info`."""
-        trace = "".join(traceback.format_exception(error))
-        result.errors.append(TaskError(exception_class_path=_jobs.class_path(error), traceback=trace))
-        self._finish(result, "FAILED")
+        result.errors.append(TaskError(exception_class_path=_jobs.class_path(error), traceback=trace_of(error)))
+        # Django logs the exception, which fails if its traceback cannot be formatted.
+        with suppress(Exception):
+            self._finish(result, "FAILED")
         raise Dead(_jobs.summary(error)) from error
 
     def _finish(self, result: TaskResult[Any], status: str) -> None:
         _jobs.update(result, status=TaskResultStatus(status), finished_at=timezone.now())
         signals.task_finished.send_robust(type(self._backend), task_result=result)
+
+
+def _call(job: Job[Any], result: TaskResult[Any]) -> object:
+    """A forked child ends here, so that it neither sends signals nor closes the connections of its parent."""
+    task, process = result.task, os.getpid()
+    args = [TaskContext(task_result=result), *result.args] if task.takes_context else result.args
+
+    async def call_on_loop() -> object:
+        with cancelled_at_end(job._lease):
+            try:
+                return await task.acall(*args, **result.kwargs)
+            finally:
+                exit_if_forked(process)
+
+    try:
+        return async_to_sync(call_on_loop)() if iscoroutinefunction(task.func) else task.call(*args, **result.kwargs)
+    finally:
+        exit_if_forked(process)
 
 
 def _clean_up() -> None:

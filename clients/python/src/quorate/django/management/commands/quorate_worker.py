@@ -13,17 +13,14 @@ from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import connections
 
-from .... import Queue, QuorateError, Worker
+from .... import Queue, QuorateError, Worker, _arguments
 from ...._attempt import LEASE_MIN
 from ...._client import default_name, log
-from ...._command import PROCESSES_MAX
-from ...._processes import run_in_processes
-from ...._worker import run_workers
 from ..._runner import Runner
 from ..._tasks import task_backends
 from ...backends import QuorateBackend
 
-# A task cannot be cancelled, so it gets most of the 30 seconds that Kubernetes allows a process.
+# A blocking task cannot be cancelled, so it gets most of the 30 seconds that Kubernetes allows a process.
 GRACE_SECONDS = 25.0
 
 
@@ -47,7 +44,7 @@ class Command(BaseCommand):
         parser.add_argument("--backend", default="default", metavar="ALIAS", help="the key in the setting TASKS")
         pool = parser.add_mutually_exclusive_group()
         pool.add_argument("--threads", type=int, metavar="N", help="run N tasks of each queue at a time (default: 1)")
-        pool.add_argument("--processes", type=int, metavar="N", help="run N tasks at a time in total, in processes")
+        _arguments.add(parser, "tasks", pool)
         parser.add_argument(
             "--lease",
             type=float,
@@ -69,20 +66,16 @@ class Command(BaseCommand):
         connections.close_all()
         log.info("worker %s runs the tasks of %s", plan.name, ", ".join(plan.queues))
         try:
-            if options["processes"]:
-                run_in_processes(partial(_load, plan), workers, options["processes"])
-            else:
-                run_workers(workers)
+            _arguments.run(options, workers, partial(_load, plan))
         except QuorateError as error:
             raise CommandError(str(error)) from error
-        except KeyboardInterrupt:
-            raise SystemExit(130) from None
 
 
 def _plan(options: dict[str, Any]) -> _Plan:
-    for name in "threads", "processes":
-        if options[name] is not None and not 1 <= options[name] <= PROCESSES_MAX:
-            raise CommandError(f"--{name} is out of range; use 1 to {PROCESSES_MAX}")
+    try:
+        _arguments.check(options)
+    except _arguments.UsageError as error:
+        raise CommandError(str(error)) from None
     for name, least in ("lease", LEASE_MIN), ("grace", 0):
         if options[name] is not None and not least <= options[name] < math.inf:
             raise CommandError(f"--{name} is out of range; use at least {least:g} seconds")
@@ -124,9 +117,7 @@ def _set_up_log(verbosity: int) -> None:
     """Without `DEBUG`, the default of Django prints not even a failed task. A log of the project stays as it is."""
     if settings.LOGGING or logging.root.handlers:
         return
-    logging.basicConfig(
-        level="INFO" if verbosity else "WARNING", format="%(asctime)s %(levelname)s %(name)s: %(message)s"
-    )
+    logging.basicConfig(level="INFO" if verbosity else "WARNING", format=_arguments.LOG_FORMAT)
     logger = logging.getLogger("django")
     logger.setLevel(logging.NOTSET)
     for handler in [it for it in logger.handlers if it.name == "console"]:
