@@ -5,7 +5,7 @@
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
 ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-batch test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-batch-long test-images-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-batch-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -141,8 +141,8 @@ test-images test-images-long: test-build-all
 	$(if $(ENGINE),,$(NEEDS_DOCKER))
 	PYTHONPATH=tests/upgrade tests/pipelines/containers.py $(BIN)/quorate $(if $(ENGINE),--engine $(ENGINE)) $(if $(filter %-long,$@),--long)
 
-test-python: test-build-all
-	tools/check-python-package.sh $(BIN)/quorate $(abspath $(TARGET))/python
+test-python test-python-long: test-build-all
+	FULL=$(if $(filter %-long,$@),1) tools/check-python-package.sh $(BIN)/quorate $(abspath $(TARGET))/python
 
 test-leaves: test-build-all
 	tools/check-leaves.sh $(BIN)/quorate
