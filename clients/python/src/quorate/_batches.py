@@ -9,6 +9,7 @@ from ._hooks import Enqueue, Hook
 from ._io import BLOCKING, run
 from ._jobs import hooked, send
 from ._json import to_json
+from ._large import encode_job
 from ._options import NewJob, document
 from ._status import BatchStatus
 
@@ -35,7 +36,7 @@ async def enqueue(
     request = Enqueue(queue, jobs)
     with hooked(hooks, request):
         # A job that is not JSON is found before any job runs.
-        encoded = [to_json(document(job) | {"index": index}) for index, job in enumerate(jobs)]
+        encoded = [await encode_job(client, document(job) | {"index": index}) for index, job in enumerate(jobs)]
         batch_id = await _create(client, hooks, request, join, {"queue": queue, "on_dead": on_dead, "key": key})
         try:
             for body in _bodies(encoded, batch_id):
@@ -54,8 +55,9 @@ async def _create(
     if join:
         request = Enqueue(join[0], [join[1]])
     with hooked(hooks if join else (), request):
-        body["join"] = join and document(join[1]) | {"queue": join[0]}
-        return str((await client.call("POST", "batches", body, key=new_key(), headers=request.headers)).body["id"])
+        job = await encode_job(client, document(join[1]) | {"queue": join[0]}) if join else b"null"
+        data = b'{"join":%s,%s' % (job, to_json(body)[1:])
+        return str((await client.call("POST", "batches", data, key=new_key(), headers=request.headers)).body["id"])
 
 
 def _bodies(jobs: list[bytes], batch_id: str) -> Iterator[bytes]:

@@ -55,6 +55,12 @@ async def upload_output(client: Client, job_id: str, token: int, source: File | 
     return await _put(client, source, lambda _: f"{folder}jobs/{job_id}/{token}/{name or _name_of(source)}")
 
 
+async def upload_value(client: Client, content: bytes, name: str) -> Blob:
+    """Stores what is too large for a payload, in a new folder that the cleanup covers."""
+    folder = await _own_folder(client)
+    return await _put(client, content, lambda sha256: f"{folder}values/{sha256}/{new_key()}/{name}", client.timeout)
+
+
 async def _own_folder(client: Client) -> str:
     return f"quorate/{(await client.get('info'))['cluster_id']}/"
 
@@ -66,11 +72,13 @@ def _name_of(source: File | bytes) -> str:
     return name if name[:1].isalnum() else f"file{name}"
 
 
-async def _put(client: Client, source: File | bytes, name_for: Callable[[str], str]) -> Blob:
+async def _put(
+    client: Client, source: File | bytes, name_for: Callable[[str], str], wait: float = TRANSFER_WAIT
+) -> Blob:
     with io.BytesIO(source) if isinstance(source, bytes) else open(source, "rb") as file:
         sha256, size = await _hash(client, file)
         path = f"blobs/{quote(name_for(sha256))}?sha256={sha256}"
-        response = await client.call("PUT", path, Upload(file, size), wait=TRANSFER_WAIT)
+        response = await client.call("PUT", path, Upload(file, size), wait=wait)
     return blobs_of([response.body])[0]
 
 
@@ -87,15 +95,17 @@ async def _hash(client: Client, file: BinaryIO) -> tuple[str, int]:
     return digest.hexdigest(), file.tell()
 
 
-async def _get(client: Client, blob: Blob | str, file: BinaryIO) -> None:
+async def _get(client: Client, blob: Blob | str, file: BinaryIO, is_urgent: bool = False) -> None:
     uri, sha256 = (blob, "") if isinstance(blob, str) else (blob.uri, blob.sha256)
     # The server decodes a file: URL itself.
     path = f"blobs/{quote(uri, safe='/:%' if uri.startswith('file://') else '/')}"
-    await client.call("GET", f"{path}?sha256={quote(sha256)}" if sha256 else path, into=file, wait=TRANSFER_WAIT)
+    path += f"?sha256={quote(sha256)}" if sha256 else ""
+    await client.call("GET", path, into=file, wait=client.timeout if is_urgent else TRANSFER_WAIT, one_round=is_urgent)
 
 
-async def read(client: Client, blob: Blob | str) -> bytes:
-    await _get(client, blob, content := io.BytesIO())
+async def read(client: Client, blob: Blob | str, is_urgent: bool = False) -> bytes:
+    """An urgent call does not wait for the end of an outage."""
+    await _get(client, blob, content := io.BytesIO(), is_urgent)
     return content.getvalue()
 
 
@@ -126,14 +136,16 @@ async def expand(client: Client, files: Sequence[Blob]) -> list[Blob]:
     return expanded
 
 
-async def value(client: Client, field: str, document: Mapping[str, Any], files: list[Blob]) -> Any:
-    """Returns a payload or result. If another client has moved it to a file, loads that and removes it from `files`."""
+async def value(
+    client: Client, field: str, document: Mapping[str, Any], files: list[Blob], is_urgent: bool = False
+) -> Any:
+    """Returns a payload or result. If it has moved to a file, loads that and removes it from `files`."""
     inline = unpack(field, document)
     stored = [file for file in files if _VALUE.search(file.uri)] if inline == b"" else []
     if not stored:
         return inline
     try:
-        loaded = json.loads(await read(client, stored[-1]))
+        loaded = json.loads(await read(client, stored[-1], is_urgent))
     except Rejected as error:
         # The handler may have its own access to a store that the server lacks.
         if error.code == "unimplemented":

@@ -1,6 +1,5 @@
 """Calls a handler for one attempt, and turns whatever it does into an outcome."""
 
-import asyncio
 import inspect
 import os
 import threading
@@ -14,12 +13,16 @@ from ._attempt import Attempt, Outcome
 from ._blobs import blobs_of
 from ._client import Client, log
 from ._errors import Cancelled, Dead, Retry, Unavailable
-from ._exceptions import exit_if_forked, failure, outcome_of, verdict_of
+from ._exceptions import cancelled_at_end, exit_if_forked, failure, outcome_of, verdict_of
 from ._hooks import Hook
 from ._io import BLOCKING, ON_LOOP
 from ._job import AsyncJob, BaseJob, Job
 from ._json import pack, to_json, unpack
+from ._large import ALWAYS_FITS, fit_result, return_delay
 from ._typed import Mismatch
+
+# The start of the error of an attempt whose handler was not called.
+NO_INPUTS = "the inputs are unavailable: "
 
 
 class Handler:
@@ -52,33 +55,19 @@ class Handler:
 
     async def execute_on_loop(self, attempt: Attempt) -> Outcome:
         """Is `execute`, but cancels the handler when its lease ends."""
-
-        async def cancel_at_end() -> None:
-            await attempt.lease.wait_on_loop(float("inf"))
-            if task:
-                task.cancel()
-
-        task, watcher = asyncio.current_task(), asyncio.create_task(cancel_at_end())
-        try:
+        with cancelled_at_end(attempt.lease):
             return await self.execute(attempt)
-        finally:
-            watcher.cancel()
 
     async def _outcome(self, attempt: Attempt) -> Outcome:
         try:
             job = await self._receive(attempt)
-            result = await self._call(job)
+            return await _completion(job, await self._call(job))
         except BaseException as error:
             if (
                 verdict := await verdict_of(error, attempt.lease, self._is_stopping, self._client.io.sleep)
             ) is not None:
                 return outcome_of(verdict, attempt.job_id)
             raise
-        try:
-            return Outcome.of("complete", **pack("result", result), **({"outputs": job.outputs} if job.outputs else {}))
-        except Exception as error:
-            log.error("job %s is dead, because its result cannot be stored: %s", job.id, error)
-            return Outcome.unstorable(error)
 
     async def _receive(self, attempt: Attempt) -> BaseJob[Any]:
         if reason := attempt.lease.reason():
@@ -89,7 +78,7 @@ class Handler:
                 inputs = await _blobs.expand(self._client, blobs_of(grant["inputs"]))
                 payload = await _blobs.value(self._client, "payload", grant, inputs)
             except Unavailable as error:
-                raise Retry(f"the inputs are unavailable: {error}") from error
+                raise Retry(f"{NO_INPUTS}{error}", delay=return_delay(grant["attempt"])) from error
         else:
             payload = unpack("payload", grant)
         if self._read:
@@ -142,3 +131,17 @@ class Handler:
             return result
         finally:
             exit_if_forked(self._process)
+
+
+async def _completion(job: BaseJob[Any], result: object) -> Outcome:
+    def outcome_with(value: object) -> Outcome:
+        return Outcome.of("complete", **pack("result", value), **({"outputs": job.outputs} if job.outputs else {}))
+
+    try:
+        outcome = outcome_with(result)
+        if len(outcome.body) > ALWAYS_FITS and (fitted := await fit_result(job, result)) is not result:
+            return outcome_with(fitted)
+        return outcome
+    except Exception as error:
+        log.error("job %s is dead, because its result cannot be stored: %s", job.id, error)
+        return Outcome.unstorable(error)

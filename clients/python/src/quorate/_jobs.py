@@ -10,8 +10,9 @@ from ._blobs import Blob, blobs_of
 from ._client import Client, cutoff_for, new_key, segment
 from ._errors import JobFailed, Unavailable
 from ._hooks import Enqueue, Hook
+from ._large import encode_job
 from ._options import JobOptions, NewJob, document, new_job
-from ._status import JobStatus, job_status, typed_result
+from ._status import JobStatus, job_status, typed_result, with_payload
 from ._time import Duration, end_of, now, seconds
 from ._typed import reader
 
@@ -54,7 +55,8 @@ async def enqueue(client: Client, hooks: Sequence[Hook], queue: str, jobs: list[
         return []
     request = Enqueue(queue, jobs)
     with hooked(hooks, request):
-        body = {"jobs": [document(job) for job in jobs]} if is_list else document(jobs[0])
+        encoded = [await encode_job(client, document(job)) for job in jobs]
+        body = b'{"jobs":[%s]}' % b",".join(encoded) if is_list else encoded[0]
         request.ids = await send(client, request, body)
     return request.ids
 
@@ -66,7 +68,7 @@ async def send(client: Client, request: Enqueue, body: object) -> list[str]:
 
 
 async def status(client: Client, job_id: str) -> JobStatus:
-    return await job_status(client, await client.get(f"jobs/{segment(job_id)}"))
+    return await with_payload(client, await client.get(f"jobs/{segment(job_id)}"))
 
 
 async def outputs(client: Client, job_id: str) -> list[Blob]:
@@ -75,7 +77,7 @@ async def outputs(client: Client, job_id: str) -> list[Blob]:
 
 async def jobs(client: Client, queue: str, state: str | None, label: str | None) -> AsyncIterator[JobStatus]:
     async for job in client.items(f"queues/{segment(queue)}/jobs", may_be_absent=True, state=state, label=label):
-        yield await job_status(client, job)
+        yield await with_payload(client, job)
 
 
 async def control(client: Client, job_id: str, action: str) -> None:

@@ -8,7 +8,7 @@ from typing import Any, Literal
 from . import _blobs
 from ._blobs import Blob, blobs_of
 from ._client import Client, segment
-from ._errors import Rejected
+from ._errors import QuorateError, Rejected
 from ._json import to_json, unpack
 from ._typed import Mismatch, Reader, reader
 
@@ -50,10 +50,14 @@ class JobStatus:
 
     @property
     def payload(self) -> Any:
-        """Raises `Rejected` with the code `data_lost` if the payload is lost."""
+        """Raises `Rejected` with the code `data_lost` if the payload is lost, or the error of the blob store."""
         if "payload" in self.lost_values:
             raise Rejected(_lost("payload", self.id), "data_lost")
-        return unpack("payload", self.details)
+        if "stored_payload" not in self.__dict__:
+            return unpack("payload", self.details)
+        if isinstance(stored := self.__dict__["stored_payload"], Exception):
+            raise stored
+        return stored
 
     @property
     def lost_values(self) -> list[str]:
@@ -85,6 +89,17 @@ async def job_status(client: Client, job: Mapping[str, Any]) -> JobStatus:
     if "result" in status.lost_values:
         # Only lists contain such a job, and an exception would hide the jobs after it.
         logging.getLogger("quorate").warning("%s", _lost("result", status.id))
+    return status
+
+
+async def with_payload(client: Client, job: Mapping[str, Any]) -> JobStatus:
+    """Also loads a payload from the blob store. A failure affects only the reader of `JobStatus.payload`."""
+    status = await job_status(client, job)
+    if inputs := blobs_of(job.get("inputs", ())):
+        try:
+            status.__dict__["stored_payload"] = await _blobs.value(client, "payload", job, inputs, is_urgent=True)
+        except (QuorateError, ValueError, RecursionError) as error:
+            status.__dict__["stored_payload"] = error
     return status
 
 

@@ -87,7 +87,8 @@ class QuorateBackend(BaseTaskBackend):
     def _result(self, job: JobStatus) -> TaskResult[Any]:
         if not job.details["queue"].startswith(self._options.prefix):
             raise InvalidTask("its queue does not have the prefix of this backend")
-        return _jobs.result_of(_jobs.task_of(job.payload, self.alias), job.details, job.result)
+        details = {**job.details, "payload": job.payload}
+        return _jobs.result_of(_jobs.task_of(job.payload, self.alias), details, job.result)
 
 
 def _enqueued(task: Task[..., Any], payload: object, job_id: str) -> TaskResult[Any]:
