@@ -191,6 +191,7 @@ class ControlTest(RemoteTest):
         worker = self.worker("a@h")
         self.assertEqual(self.send("add", 1, 2).get(TIMEOUT), 3)
         cluster.kill()
+        time.sleep(1)
         self.start(*command).expect("the work queue is ready")
         self.assertEqual(self.send("add", 1, 3).get(TIMEOUT), 4)
         until(lambda: self.app.control.ping(["a@h"]))
@@ -201,7 +202,7 @@ class ControlTest(RemoteTest):
 class ResultTest(RemoteTest):
     def test_results_reach_their_thread_or_process_and_leave_no_queue(self) -> None:
         settings = {"result_backend": "rpc://", "task_track_started": True, "worker_enable_remote_control": False}
-        self.connect(self.dev()[0], **settings)
+        self.connect(self.dev("--blobs", self.dir.as_uri())[0], **settings)
         self.worker("a@h", "-c 2")
 
         def use(number: int) -> Any:

@@ -10,6 +10,7 @@ except ModuleNotFoundError as error:
     raise ModuleNotFoundError("Celery is not installed; run pip install celery", name=error.name) from error
 
 from .._names import queue_name
+from . import _control, _step
 from ._transport import Transport
 from ._url import SCHEMES
 
@@ -17,3 +18,6 @@ __all__ = ["Transport", "queue_name"]
 
 # When kombu turns to the next of several URLs, it selects the transport by the scheme, and ignores `broker_transport`.
 TRANSPORT_ALIASES.update(dict.fromkeys(SCHEMES, f"{__name__}:Transport"))
+# A worker imports its transport before it collects its steps.
+_step.install()
+_control.install()

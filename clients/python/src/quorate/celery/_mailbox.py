@@ -37,6 +37,8 @@ MESSAGES_MAX = 250
 LEASE_SECONDS = 5.0
 # The longest wait for a message that is on its way, and the time between two checks that it still is.
 ARRIVAL_SECONDS, CHECK_SECONDS = 2.0, 0.02
+# The time for which a queue that was seen is assumed to exist.
+TRUST_SECONDS = 1.0
 # The time between two searches for mailboxes without an owner.
 SWEEP_SECONDS = 1.0
 
@@ -51,7 +53,7 @@ class Mailbox:
         self._slots = Slots(MESSAGES_MAX)
         options = Options(client, self._queue.name, LEASE_SECONDS, grace=0, needs_keeper=False, temporary=seconds)
         self._holder = Holder(options, self._slots, self._arrive)
-        self._closing = threading.RLock()
+        self._closing, self._checked = threading.RLock(), now()
         # The lock of the slots protects the remaining fields.
         self._is_started = False
         self._messages: deque[dict[str, Any]] = deque()
@@ -73,6 +75,18 @@ class Mailbox:
                 if owners := list(self._owners):
                     self._owners.update([*owners, owner])
         return self.is_open
+
+    def restore(self) -> None:
+        """Creates the queue again if the cluster has lost it. The next renewal would be too late for a result."""
+        if now() - self._checked < TRUST_SECONDS:
+            return
+        with suppress(QuorateError), self._closing:
+            try:
+                run(self._client.call("GET", f"queues/{self._queue.name}", one_round=True))
+            except NotFound:
+                lost, self._queue = self._queue, TemporaryQueue(self._client, self._queue.name, self._queue.seconds)
+                lost.close(remove=False)
+            self._checked = now()
 
     def listen(self, transport: "Transport") -> None:
         with self._slots.lock:

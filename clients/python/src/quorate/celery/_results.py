@@ -42,7 +42,7 @@ def is_result_queue(queue: str) -> bool:
 
 
 def mailbox_for(transport: "Transport", queue: str) -> Mailbox:
-    """Sends a request only the first time, although Celery declares the queue for each task."""
+    """Rarely sends a request, although Celery declares the queue for each task."""
     address = address_of(transport.settings, "", queue)
     key = transport.apps.url, address
     backends = filter(None, map(_backend_of, all_apps()))
@@ -52,6 +52,7 @@ def mailbox_for(transport: "Transport", queue: str) -> Mailbox:
     if not (mailbox and (mailbox.share(owner) if owner else mailbox.is_open)):
         mailbox = Mailbox(transport.cluster, transport.settings, address, SECONDS, owner or _thread.owner)
         _mailboxes[key] = mailbox
+    mailbox.restore()
     return mailbox
 
 

@@ -12,7 +12,7 @@ from .._client import Client
 from .._errors import OutcomeUnknown, OverQuota, Unavailable
 from .._io import run
 from .._time import end_of, now
-from . import _control, _step
+from . import _control
 from ._apps import Apps
 from ._channel import Channel
 from ._options import Settings
@@ -54,9 +54,6 @@ class Transport(virtual.Transport):
         self._hub: Any = None
         self._process = os.getpid()
         self.subscriptions = Subscriptions(self)
-        # A worker creates a transport before it collects its steps.
-        _step.install()
-        _control.install()
 
     def establish_connection(self) -> "Transport":
         connection = self.client
