@@ -30,7 +30,8 @@ NOTICE_SECONDS = 1.0
 
 def install() -> None:
     """Adds the step to the workers that this process creates from now on."""
-    if (name := f"{__name__}:Step") not in (steps := Consumer.Blueprint.default_steps):
+    steps: Any = Consumer.Blueprint.default_steps
+    if (name := f"{__name__}:Step") not in steps:
         steps.append(name)
 
 
@@ -125,19 +126,28 @@ class Step(bootsteps.StartStopStep):
             self.stop(self._consumer)
             self._gate.withdraw()
 
+    def _turns(self) -> Iterator[None]:
+        """Runs one more turn of the event loop for each item."""
+        hub, connection = self._consumer.hub, self._consumer.connection
+        while not hub:
+            with suppress(TimeoutError):
+                connection.drain_events(timeout=TICK_SECONDS)
+            yield
+        # Older versions of Celery have reset the loop by now.
+        if not hub.readers:
+            connection.register_with_event_loop(hub)
+            self._consumer.pool.register_with_event_loop(hub)
+        yield from hub.create_loop()
+
     def _drain(self, gate: Gate) -> None:
         """Continues the event loop until the tasks that have a slot have started, however long an outage lasts."""
-        consumer, start, has_warned = self._consumer, now(), False
-        end, turns = start + START_SECONDS, consumer.hub and consumer.hub.create_loop()
+        start, has_warned = now(), False
+        end, turns = start + START_SECONDS, self._turns()
         while not gate.is_empty() and now() < end:
             if is_cold():
                 raise WorkerTerminate(state.should_terminate)
             try:
-                if turns:
-                    next(turns)
-                else:
-                    with suppress(TimeoutError):
-                        consumer.connection.drain_events(timeout=TICK_SECONDS)
+                next(turns)
             except Exception as error:
                 # Celery would connect again, and forget the shutdown. `shutdown` enqueues the remaining tasks.
                 return log.warning("the event loop has failed during the shutdown: %r", error)
@@ -155,7 +165,3 @@ class Step(bootsteps.StartStopStep):
 def _is_true(record: logging.LogRecord) -> bool:
     """Hides Celery's claim that `worker_disable_prefetch` has no effect with this transport."""
     return not ("disable_prefetch" in str(record.msg) and "quorate" in record.getMessage())
-
-
-# A worker with a green pool imports the transport before it collects its steps, but creates one only later.
-install()
