@@ -11,6 +11,9 @@ from typing import Any
 from celery import Celery, Task, shared_task
 from celery.backends.filesystem import FilesystemBackend
 from celery.exceptions import Reject
+from celery.signals import task_received
+
+import quorate
 
 
 class Results(FilesystemBackend):
@@ -30,7 +33,7 @@ def create(url: str, **settings: Any) -> Celery:
 
 def record(task: "Task[Any, Any]", name: object) -> bool:
     """Returns whether the task is delivered again."""
-    is_again = bool((task.request.delivery_info or {})["redelivered"])
+    is_again = bool((task.request.delivery_info or {}).get("redelivered"))
     with open("runs", "a") as runs:
         runs.write(f"{name}{' again' * is_again}\n")
     return is_again
@@ -57,6 +60,39 @@ def hold(task: "Task[Any, Any]", name: str) -> None:
     record(task, name)
     while not Path("go").exists():
         time.sleep(0.02)
+
+
+@shared_task(name="wait", bind=True, ignore_result=True)
+def wait(task: "Task[Any, Any]", name: str) -> None:
+    """Is acknowledged early, and runs until the file `name` exists."""
+    record(task, name)
+    while not Path(name).exists():
+        time.sleep(0.02)
+
+
+@shared_task(name="rare", bind=True, rate_limit="1/h", ignore_result=True)
+def rare(task: "Task[Any, Any]") -> None:
+    record(task, "rare")
+
+
+@shared_task(name="leave", ignore_result=True)
+def leave() -> None:
+    raise SystemExit
+
+
+@shared_task(name="disconnect", ignore_result=True)
+def disconnect() -> None:
+    """Its first delivery restarts the consumer."""
+
+
+@task_received.connect
+def on_received(sender: Any, request: Any, **_: Any) -> None:
+    def fail(**_: Any) -> None:
+        raise quorate.Unavailable("the test ends the connection")
+
+    if request.name == "disconnect" and not request.delivery_info["redelivered"]:
+        sender.qos.callback = fail
+        sender.qos.increment_eventually()
 
 
 @shared_task(name="flaky", bind=True)

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import signal
 import time
 from datetime import datetime, timedelta, timezone
@@ -16,7 +17,7 @@ from support import TIMEOUT, Process, Test, api, until
 import quorate
 
 
-class WorkerTest(Test):
+class CeleryTest(Test):
     def connect(self, *servers: str, **settings: Any) -> None:
         self.server, self.url = servers[-1], ";".join(f"quorate://{server}" for server in servers)
         self.settings = {"result_backend": f"celery_app:Results+file://{self.dir}", **settings}
@@ -26,9 +27,8 @@ class WorkerTest(Test):
 
     def celery(self, command: str) -> Process:
         env = {"APP_URL": self.url, "APP_SETTINGS": json.dumps(self.settings), "C_FORCE_ROOT": "1"}
-        return self.python(
-            "-m", "celery", "-A", "celery_app", *command.split(), PYTHONPATH=str(Path(__file__).parent), **env
-        )
+        path = os.pathsep.join(filter(None, [str(Path(__file__).parent), os.environ.get("PYTHONPATH")]))
+        return self.python("-m", "celery", "-A", "celery_app", *command.split(), PYTHONPATH=path, **env)
 
     def send(self, task: str, *arguments: object, **options: Any) -> Any:
         return self.app.tasks[task].apply_async(arguments, **options)
@@ -44,6 +44,8 @@ class WorkerTest(Test):
         worker.signal(signal.SIGTERM)
         return worker.finish()
 
+
+class WorkerTest(CeleryTest):
     def test_a_default_worker_runs_workflows_and_creates_only_its_queue(self) -> None:
         self.connect(self.dev()[0], accept_content=["json", "pickle"], result_serializer="pickle")
         worker, add, total = self.celery("worker --beat --task-events"), self.app.tasks["add"], self.app.tasks["total"]
