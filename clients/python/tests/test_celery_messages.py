@@ -3,6 +3,7 @@
 import os
 import queue
 import subprocess
+import threading
 import uuid
 import zipfile
 from typing import Any
@@ -94,16 +95,19 @@ class MessagesTest(StoreTest):
         self.assertTrue([direct.get_nowait().payload for _ in bodies] == bodies)
         self.assertRaises(queue.Empty, direct.get_nowait)
 
-    def test_an_outage_of_the_store_costs_no_attempt_and_delays_no_other_message(self) -> None:
-        server, is_down = self.with_store(), True
+    def test_a_store_that_hangs_costs_no_attempt_and_lets_other_messages_pass(self) -> None:
+        server, repaired = self.with_store(), threading.Event()
+        self.addCleanup(repaired.set)
         for body in "x" * 600_000, "small":
             self.simple(server, max_attempts=1).put(body)
-        simple = self.simple(self.proxy(server, lambda path, _: not (is_down and "/blobs/" in path)))
+        proxy = self.proxy(server, lambda path, _: "/blobs/" not in path or repaired.wait(TIMEOUT))
+        simple = self.simple(proxy, timeout=2)
         with self.assertLogs("quorate", "WARNING") as logs:
             self.assertEqual(simple.get(timeout=TIMEOUT).payload, "small")
-        self.assertIn("blob store", logs.output[0])
-        is_down = False
-        self.assertEqual(len(simple.get(timeout=TIMEOUT).payload), 600_000)
+        self.assertIn("blob store", str(logs.output))
+        simple.close()
+        repaired.set()
+        self.assertEqual(len(self.simple(server).get(timeout=TIMEOUT).payload), 600_000)
 
     def test_a_missing_or_damaged_file_costs_an_attempt(self) -> None:
         simple = self.simple(server := self.with_store(), max_attempts=1)

@@ -83,6 +83,9 @@ def from_document(payload: Any, attempt: Attempt) -> dict[str, Any]:
     message: dict[str, Any] = kombu_json.loads(json.dumps(payload | {"body": None})) | {"body": payload["body"]}
     if not (isinstance(message["headers"], dict) and isinstance(message["body"], str)):
         raise TypeError("the headers or the body have the wrong type")
+    if message["properties"].get("body_encoding") == "utf-8":
+        # Older versions of kombu do not know this name for a body without an encoding.
+        message["properties"]["body_encoding"] = None
     message["properties"]["delivery_tag"] = attempt.lease_id
     message["properties"]["delivery_info"]["redelivered"] = attempt.grant["attempt"] > 1
     return message
