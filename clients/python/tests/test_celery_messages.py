@@ -7,8 +7,9 @@ import threading
 import uuid
 import zipfile
 from typing import Any
+from unittest import skipIf
 
-from kombu import Connection
+from kombu import VERSION, Connection
 from stores import ROOT, StoreTest
 from support import QUORATE, TIMEOUT, api, until
 
@@ -40,7 +41,7 @@ class MessagesTest(StoreTest):
         return connection.SimpleQueue("big")
 
     def check_arrival(self, simple: Any, body: str | bytes, **headers: object) -> None:
-        headers["trace"] = uuid.uuid4()
+        headers["trace"] = uuid.uuid4().hex
         content_type = "application/json" if isinstance(body, str) else "application/data"
         # A producer would encode a text, unless it comes from a serializer.
         prepared = simple.channel.prepare_message(body, 0, content_type, "utf-8", dict(headers))
@@ -119,6 +120,7 @@ class MessagesTest(StoreTest):
         self.assertEqual(simple.get(timeout=TIMEOUT).payload, "small")
         until(lambda: quorate.Queue("big", server).info().counts["dead"] == 2)
 
+    @skipIf(VERSION < (5, 7), "0.1.1 needs Celery 5.7")
     def test_a_worker_of_0_1_1_reads_the_largest_message_that_its_producer_can_send(self) -> None:
         archive = ["git", "archive", "--output", str(self.dir / "old.zip"), f"{RELEASE_0_1_1}:clients/python/src"]
         if subprocess.run(archive, cwd=ROOT, capture_output=True, check=False).returncode:
