@@ -13,6 +13,7 @@ from typing import Any
 from unittest import skipUnless
 
 from celery import group
+from celery.app.task import Context
 from celery.exceptions import TaskRevokedError
 from celery_app import create
 from kombu import Consumer, Queue
@@ -224,8 +225,10 @@ class ResultTest(RemoteTest):
             import os, sys, time
             sys.path.append({str(Path(__file__).parent)!r})
             import celery_app
+            from celery.app.task import Context
             app = celery_app.create({self.url!r}, result_backend="rpc://")
-            held = app.send_task("hold", ["held"], ignore_result=False)
+            held = app.send_task("add", [5, 6], countdown=3600)
+            app.backend.store_result(held.id, None, "STARTED", request=Context(reply_to=app.thread_oid))
             while held.state != "STARTED":
                 time.sleep(0.02)
             assert [held.state for _ in range(5)] == ["STARTED"] * 5
@@ -233,8 +236,49 @@ class ResultTest(RemoteTest):
             if not os.fork():
                 sys.exit(app.send_task("add", [3, 4]).get() != 7)
             assert os.wait()[1] == 0
-            open("go", "w").close()
-            assert held.get() is None
+            held.revoke()
+            assert str(held.get(propagate=False)) == "revoked"
         """
         self.assertEqual(self.python("-W", "ignore", "-c", program).finish(), "")
         until(lambda: not self.temporary())
+
+    def test_greenlets_that_end_leave_no_queue(self) -> None:
+        self.connect(self.dev()[0])
+        program = f"""if True:
+            import gevent.monkey
+            gevent.monkey.patch_all()
+            import celery, celery.app.task, gc, quorate.celery
+            app = celery.Celery(broker={self.url!r}, backend="rpc://")
+            def send():
+                result, request = app.send_task("add"), celery.app.task.Context(reply_to=app.thread_oid)
+                app.backend.store_result(result.id, 3, "SUCCESS", request=request)
+                return result
+            kept = gevent.spawn(lambda: send().get() and send()).get()
+            for _ in range(3):
+                assert gevent.spawn(lambda: send().get()).get() == 3
+            assert kept.get() == 3
+            del kept
+            print("sent", send().get())
+            while gc.collect() >= 0:
+                gevent.sleep(0.2)
+        """
+        self.python("-c", program).expect("sent 3")
+        until(lambda: len(self.temporary()) == 1)
+
+    def test_a_client_makes_room_for_the_results_that_it_holds_and_warns_of_others(self) -> None:
+        self.connect(self.dev()[0], result_backend="rpc://")
+
+        def finished(number: int) -> Any:
+            result, request = self.send("add", 1, 2), Context(reply_to=self.app.thread_oid)
+            self.app.backend.store_result(result.id, number, "SUCCESS", request=request)
+            return result
+
+        finished(0)
+        [queue] = self.temporary()
+        api(self.server, "PUT", f"/v1/queues/{queue}", {"max_jobs": 1})
+        with self.assertLogs("quorate") as logs:
+            until(lambda: finished(0) and "set ignore_result" in str(logs.output))
+        api(self.server, "PUT", f"/v1/queues/{queue}", {})
+        results = [finished(number) for number in range(300)]
+        until(lambda: "ready" not in self.counts(queue))
+        self.assertEqual([it.get(TIMEOUT) for it in results], list(range(300)))

@@ -128,6 +128,14 @@ class TransportTest(Test):
         until(lambda: not self.counts(server, "delayed")["celery"])
         self.assertEqual(self.counts(server, "ready"), {"celery": 1})
 
+    def test_bindings_outlast_a_new_connection_but_those_of_subscriptions_do_not(self) -> None:
+        server, _ = self.dev()
+        connection, news = self.connect(server), Exchange("news", "fanout")
+        Consumer(connection, [Queue("lasting", news), Queue("own", news, exclusive=True)])
+        connection.collect()
+        connection.Producer().publish(1, exchange="news")
+        self.assertEqual(self.counts(server, "ready"), {"lasting": 1})
+
     def test_a_full_queue_is_an_operational_error(self) -> None:
         server, _ = self.dev()
         quorate.Queue("celery", server).configure(max_jobs=1)

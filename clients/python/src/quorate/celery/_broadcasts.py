@@ -71,7 +71,7 @@ def explained(settings: Settings) -> Iterator[None]:
             )
         elif error.code == "level_not_active":
             need = "machine level 3; run `quorate cluster upgrade`"
-        elif isinstance(error, WrongServer) or (error.code == "invalid_argument" and "temporary_ms" in str(error)):
+        elif isinstance(error, WrongServer) or error.code == "unimplemented" or "temporary_ms" in str(error):
             need = "Quorate 0.1.2; update the servers, and run `quorate cluster upgrade`"
         else:
             raise

@@ -133,7 +133,7 @@ async def _revoke(transport: "Transport", ids: set[str]) -> None:
         if not (settings.namespace or job["queue"] in map(settings.queue, names)):
             continue
         message["headers"] |= {"eta": None, "expires": "2000-01-01T00:00:00+00:00", REVOKED: True}
-        if message["properties"]["body_encoding"] == "base64":
+        if message["properties"].get("body_encoding") == "base64":
             message["body"] = virtual.Base64().decode(message["body"])
         try:
             await client.change("POST", f"jobs/{job['id']}/cancel")

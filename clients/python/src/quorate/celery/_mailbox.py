@@ -53,9 +53,9 @@ class Mailbox:
         self._slots = Slots(MESSAGES_MAX)
         options = Options(client, self._queue.name, LEASE_SECONDS, grace=0, needs_keeper=False, temporary=seconds)
         self._holder = Holder(options, self._slots, self._arrive)
-        self._closing, self._checked = threading.RLock(), now()
+        self._closing, self._checked, self._has_warned = threading.RLock(), now(), False
         # The lock of the slots protects the remaining fields.
-        self._is_started = False
+        self._is_started, self._room = False, MESSAGES_MAX
         self._messages: deque[dict[str, Any]] = deque()
         # A job returns if an outage has delayed its completion.
         self._recent_jobs: deque[str] = deque(maxlen=4 * MESSAGES_MAX)
@@ -82,11 +82,19 @@ class Mailbox:
             return
         with suppress(QuorateError), self._closing:
             try:
-                run(self._client.call("GET", f"queues/{self._queue.name}", one_round=True))
+                self._warn_if_full(run(self._client.call("GET", f"queues/{self._queue.name}", one_round=True)).body)
             except NotFound:
                 lost, self._queue = self._queue, TemporaryQueue(self._client, self._queue.name, self._queue.seconds)
                 lost.close(remove=False)
             self._checked = now()
+
+    def expect(self, count: int) -> None:
+        """Makes room for messages that the application will read, because a broadcast skips a full queue."""
+        with self._slots.lock:
+            self._room = max(count, MESSAGES_MAX)
+            self._resize()
+        if count > MESSAGES_MAX:
+            self._start()
 
     def listen(self, transport: "Transport") -> None:
         with self._slots.lock:
@@ -137,6 +145,16 @@ class Mailbox:
                     self._queue.close()
                     _sweeper.mailboxes.discard(self)
 
+    def _warn_if_full(self, queue: Any) -> None:
+        is_half_full = 2 * queue["counts"]["ready"] > queue["max_jobs"] or 2 * queue["bytes"] > queue["max_bytes"]
+        if is_half_full and not self._has_warned:
+            log.warning(
+                "queue %s is filling with results that nobody reads, and loses new ones when it is full; "
+                "set ignore_result for such tasks, or use another result backend",
+                self._queue.name,
+            )
+        self._has_warned = is_half_full
+
     def _in_cluster(self, *states: str) -> int:
         with suppress(NotFound):
             counts = run(_settings.info(self._client, self._queue.name)).counts
@@ -170,7 +188,7 @@ class Mailbox:
             transport.wake()
 
     def _resize(self) -> None:
-        self._slots.resize(max(MESSAGES_MAX - len(self._messages), 0))
+        self._slots.resize(min(max(self._room - len(self._messages), 0), MESSAGES_MAX))
 
 
 class _Sweeper:

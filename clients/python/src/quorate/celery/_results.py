@@ -9,7 +9,7 @@ import re
 import sys
 import threading
 from typing import TYPE_CHECKING, Any
-from weakref import WeakValueDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 
 from ._apps import all_apps
 from ._broadcasts import address_of
@@ -20,11 +20,15 @@ if TYPE_CHECKING:
 
 # Results outlast an outage, or a suspended client, for this time.
 SECONDS = 300.0
+# A task can also report its start, a retry or its progress.
+MESSAGES_PER_TASK = 4
 _MODULE = "celery.backends.rpc"
 # Celery derives this UUID from the thread, so it has the version 3 or 5.
 _NAME = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 
 _mailboxes: WeakValueDictionary[tuple[str, str], Mailbox] = WeakValueDictionary()
+# The green thread of each backend that has one.
+_threads: WeakKeyDictionary[Any, ref[threading.Event]] = WeakKeyDictionary()
 
 
 class _Thread(threading.local):
@@ -52,6 +56,12 @@ def mailbox_for(transport: "Transport", queue: str) -> Mailbox:
     if not (mailbox and (mailbox.share(owner) if owner else mailbox.is_open)):
         mailbox = Mailbox(transport.cluster, transport.settings, address, SECONDS, owner or _thread.owner)
         _mailboxes[key] = mailbox
+    if owner and owner not in _threads and hasattr(owner.result_consumer.drainer, "_g"):
+        _threads[owner] = ref(_thread.owner)
+        _stop_drainers()
+    if owner and hasattr(sys, "getrefcount"):
+        # Celery has no list of the results that the application holds. Those that it has dropped must cost no memory.
+        mailbox.expect(MESSAGES_PER_TASK * sys.getrefcount(owner))
     mailbox.restore()
     return mailbox
 
@@ -60,6 +70,17 @@ def _backend_of(app: Any) -> Any:
     """Returns the backend of this thread if that is `rpc://`, without creating one."""
     backend = getattr(app, "_backend_cache", None) or getattr(app._local, "backend", None)
     return backend if isinstance(backend, getattr(sys.modules.get(_MODULE), "RPCBackend", ())) else None
+
+
+def _stop_drainers() -> None:
+    """With gevent, a backend has a greenlet that never ends, so each request of a web server would leave a queue."""
+    for backend, thread in list(_threads.items()):
+        consumer = backend.result_consumer
+        drainer = consumer.drainer
+        if not thread() and drainer._started.is_set() and not any(any(it.values()) for it in backend._pending_results):
+            # A later `get` starts the new one, and one that is about to return must not report a shutdown.
+            consumer.drainer, drainer._ensure_not_shut_down = type(drainer)(consumer), lambda: None
+            drainer._g.kill()
 
 
 def _forget_queues() -> None:

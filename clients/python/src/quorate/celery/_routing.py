@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
+from .._client import log
 from .._errors import OverQuota, Rejected
 from . import _delayed
 from ._broadcasts import Unsupported, address_of, broadcast, do_without, is_control, is_reply
@@ -15,6 +16,9 @@ from ._topology import Topology
 
 if TYPE_CHECKING:
     from ._transport import Transport
+
+# The exchanges that have discarded a message.
+_reported: set[str] = set()
 
 
 class Routing(Topology):
@@ -64,6 +68,9 @@ class Routing(Topology):
                 self._broadcast(message)
             except Unsupported as error:
                 do_without(error)
+        elif not queues and exchange not in _reported:
+            _reported.add(exchange)
+            log.warning("a message is discarded: %s", _unroutable(exchange, routing_key))
         for queue in lasting:
             self._enqueue(message, queue)
 

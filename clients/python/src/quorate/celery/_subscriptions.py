@@ -104,7 +104,12 @@ class Subscriptions:
             self._abandoned.add(mailbox)
 
     def delete(self, queue: str) -> None:
+        """Forgets any queue with its bindings, and waits until its mailboxes are removed."""
         self.abandon(queue)
+        state = self._transport.state
+        state.queue_bindings_delete(queue)
+        for exchange in state.exchanges.values():
+            exchange["table"] = [row for row in exchange["table"] if row[-1] != queue]
         self._addresses.pop(queue, None)
         self._short_lived.pop(queue, None)
         for mailbox in list(self._abandoned):

@@ -68,9 +68,6 @@ class Topology(virtual.Channel):
         """Only empties and unbinds a lasting queue, because its settings belong to an administrator."""
         if if_empty and self._size_of(queue):
             return None
-        for exchange, routing_key, arguments in list(self.state.queue_bindings(queue)):
-            self.queue_unbind(queue, exchange, routing_key, arguments)
-        self.state.queue_bindings_delete(queue)
         count = 0 if queue in self._subscriptions else self._purge(queue)
         self._subscriptions.delete(queue)
         # kombu would otherwise skip the next declaration of a durable queue for replies.

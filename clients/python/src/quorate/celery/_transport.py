@@ -42,6 +42,7 @@ class Transport(virtual.Transport):
     recoverable_connection_errors = connection_errors
 
     client: Any
+    state: Any
     cluster: Client
     settings: Settings
     apps: Apps
@@ -53,6 +54,8 @@ class Transport(virtual.Transport):
         self._bell: tuple[socket.socket, socket.socket] | None = None
         self._hub: Any = None
         self._process = os.getpid()
+        # kombu replaces the transport when it connects again, and a producer does not repeat its bindings.
+        self.state = vars(client).setdefault("_quorate_state", self.state)
         self.subscriptions = Subscriptions(self)
 
     def establish_connection(self) -> "Transport":
