@@ -63,7 +63,7 @@ def threads_and_sockets(process: int) -> tuple[int, int]:
 
 
 class Each(Worker):
-    @always("Threads Processes DjangoThreads CelerySolo CeleryGevent")
+    @always("Threads Processes CelerySolo CeleryGevent")
     def test_a_task_that_keeps_the_interpreter_lock_beyond_its_lease_runs_once(self) -> None:
         self.configure(lease_ms=LEASE * 1000)
         job_id = self.send("keep the lock", LEASE + 1)
@@ -114,7 +114,7 @@ class Each(Worker):
     def test_sigterm_to_the_group_does_so_while_the_interpreter_lock_is_kept(self) -> None:
         self.stop_during(os.killpg, "keep the lock", LEASE + 2)
 
-    @always("Threads DjangoProcesses CeleryPrefork")
+    @always("DjangoThreads CeleryPrefork")
     def test_idle_queues_take_few_threads_and_sockets_and_get_their_jobs(self) -> None:
         queues = ["default", *(f"q{number}" for number in range(49))]
         worker = self.worker(queues=queues)
@@ -253,6 +253,8 @@ class DjangoProcesses(OfDjango, OurPool):
 
 class CeleryPrefork(OfCelery, Pool):
     options = "--pool prefork"
+    # Celery does not protect the processes of this pool from the signal.
+    test_sigterm_to_the_group_does_so_while_the_interpreter_lock_is_kept = None
 
 
 class CeleryThreads(OfCelery, Each):
