@@ -6,7 +6,7 @@ import time
 from contextlib import ExitStack
 from unittest.mock import patch
 
-from support import QUORATE, TIMEOUT, Test, free_addresses, until
+from support import QUORATE, TIMEOUT, Test, api, free_addresses, until
 
 import quorate
 from quorate._http import Connection
@@ -64,4 +64,5 @@ class ManyQueuesTest(Test):
         self.wait_until_idle()
         first.kill()
         self.start(*command).expect("the work queue is ready")
+        until(lambda: len(api(server, "GET", "/v1/queues")["items"]) == len(self.queues))
         self.check_each_queue()

@@ -82,6 +82,7 @@ class Holder:
         self._opening_timeout = self._client.renewal_timeout(2 * (options.lease or math.inf))
         # The request that opens a session and its idempotency key, until its response arrives.
         self._opening: tuple[object, str | None] | None = None
+        self._used_session: str | None = None
         self._member: Member | None = None
         self._outage, self._is_accepted = Outage(f"queue {options.queue}"), False
         self.process = os.getpid()
@@ -216,12 +217,13 @@ class Holder:
 
     def _poll_until_empty(self) -> bool:
         """Returns true if the watch must take over, and false if the worker stops."""
-        has_jobs, is_woken = True, self._is_accepted and not self._options.temporary
+        has_jobs, is_woken = True, not self._options.temporary
         while self._slots.wait(self, self.stopping.is_set):
             try:
-                with nullcontext() if self._is_accepted else self._session.first_requests:
+                is_known = self._is_accepted and self._used_session == self._session.id
+                with nullcontext() if is_known else self._session.first_requests:
                     self._store_schedules()
-                    more = self._lease_jobs(has_jobs, is_woken)
+                    more = self._lease_jobs(has_jobs, is_woken and is_known)
             except QuorateError as error:
                 self._pause_after(error)
                 continue
@@ -286,6 +288,7 @@ class Holder:
                 self.spawn(self._settle_alone)
             self._expect_request(len(attempts) == count)
         if granted:
+            self._used_session = granted
             self._session.hold(granted, response.sent, attempts)
         if self._stopped.is_set():
             self._session.drop(attempts)

@@ -88,8 +88,12 @@ class Session:
             self._inform_keeper()
 
     def expire(self, session: str | None) -> None:
+        """Lets the holders open another session. Their requests also restore the queues of a new cluster."""
         with self._changed:
-            self.id = None if self.id == session else self.id
+            if self.id != session:
+                return
+            self.id = None
+        self.watch.wake_all()
 
     def hold(self, session: str, sent: float, attempts: list[Attempt]) -> None:
         """Takes the response to a request for jobs. From then on, they are renewed even if the interpreter blocks."""
@@ -97,9 +101,8 @@ class Session:
             held = self._held.setdefault(session, {})
             held.update((attempt.lease_id, attempt) for attempt in attempts)
             self._confirmed.setdefault(session, sent)
-            self.id = self.id or session
-            if len(held) >= SESSION_LEASES_MAX:
-                self.expire(session)
+            if self.id in (None, session):
+                self.id = session if len(held) < SESSION_LEASES_MAX else None
             if attempts and (interval := min(attempt.seconds for attempt in attempts) / 4) < self._interval:
                 self._interval = interval
                 self._changed.notify()
@@ -122,6 +125,7 @@ class Session:
             if error.code == "session_expired":
                 for attempt in held.values():
                     attempt.lease.end("revoked")
+                self.expire(session)
             return
         for lease_id in response["live"]:
             held[lease_id].renewed(sent)

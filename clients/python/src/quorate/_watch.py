@@ -53,6 +53,12 @@ class Watch:
         with self._lock:
             self._waiting.pop(wake, None)
 
+    def wake_all(self) -> None:
+        with self._lock:
+            woken, self._waiting = self._waiting, {}
+        for wake in woken:
+            wake()
+
     def _next_request(self) -> tuple[frozenset[str], float] | None:
         """Returns the queues and the wait of a new request, if one is needed. It includes as many as it can."""
         queues = set(self._waiting.values())
@@ -81,8 +87,6 @@ class Watch:
         try:
             response = run(self._client.call("POST", "leases/wait", request, wait=wait, one_round=True))
         except QuorateError as error:
-            if error.code == "session_expired":
-                return queues
             if isinstance(error, Rejected) and error.code != "unauthenticated":
                 log.debug("each queue has its own request, because the cluster rejects a common one: %s", error)
                 self._rejected_until = now() + REJECTED_SECONDS
