@@ -50,7 +50,7 @@ class Session:
     """`id` is the session for new leases. Others remain if several holders have opened one at the same time."""
 
     def __init__(self, key: Hashable, client: Client, worker: str, provides: Mapping[str, object]) -> None:
-        self._key, self._client = key, client
+        self._key, self.client = key, client
         self._path = f"workers/{segment(worker)}/heartbeat"
         self.id: str | None = None
         self.watch = Watch(client, lambda: {"worker": worker, "session": self.id, "provides": provides}, self._spawn)
@@ -117,9 +117,9 @@ class Session:
         """Renews a session, and extends or ends each of its leases."""
         with self._changed:
             held = dict(self._held.get(session, {}))
-        timeout = self._client.renewal_timeout(min((it.seconds for it in held.values()), default=math.inf))
+        timeout = self.client.renewal_timeout(min((it.seconds for it in held.values()), default=math.inf))
         try:
-            response, sent, _ = run(self._client.call("POST", self._path, _request(session, held), timeout=timeout))
+            response, sent, _ = run(self.client.call("POST", self._path, _request(session, held), timeout=timeout))
         except QuorateError as error:
             log.debug("a heartbeat failed: %s", error)
             if error.code == "session_expired":
@@ -140,7 +140,7 @@ class Session:
             Renewal(self._path, _request(session, held), self._interval, self._confirmed[session])
             for session, held in self._held.items()
         ]
-        keeper.keep(self, self._client, renewals if self._members else [])
+        keeper.keep(self, self.client, renewals if self._members else [])
 
     def _attempts(self) -> list[Attempt]:
         with self._changed:
@@ -168,7 +168,7 @@ class Session:
     def _report_progress(self) -> None:
         while not self._ended.wait(HEARTBEAT_SECONDS):
             for attempt in self._attempts():
-                attempt.report_progress(self._client)
+                attempt.report_progress(self.client)
 
     def _spawn(self, task: Callable[[], None]) -> None:
         def run_task() -> None:
