@@ -106,7 +106,7 @@ class Holder:
         member = Member(self._fail, options.needs_keeper, bool(options.temporary))
         self._session = join(self._client, self._name, dict(options.provides or {}), member)
         # The client of each queue would keep a connection of its own.
-        self._client = Client(self._session.client.servers, self._client.io, self._client.timeout)
+        self._client = self._session.client
         self._member = member
         self._wake()
 
