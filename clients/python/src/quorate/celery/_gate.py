@@ -65,7 +65,7 @@ class Gate:
         self.pool, self._inbox, self._most = Pool(pool, self.wake), inbox, most
         # Timers can have a thread, and embedded workers run each other's callbacks.
         self._lock = threading.RLock()
-        self.is_open = False
+        self.is_open = self._is_turn_due = False
         # A request passes these in order. One with `acks_late` skips the second.
         self._waiting: deque[Any] = deque()
         self._undecided: set[Claim] = set()
@@ -76,6 +76,7 @@ class Gate:
         self._inbox, self.is_open = inbox, True
         inbox.on_turn = self._advance
         self._limit_prefetch()
+        inbox.wake()
 
     def submit(self, request: Any) -> None:
         with self._lock:
@@ -88,7 +89,7 @@ class Gate:
     def acknowledge(self, send: Callable[[], object]) -> None:
         """Takes no lock, because a cold shutdown waits for the pool in a signal handler, which may hold any."""
         self._acknowledgments.append(send)
-        self._inbox.wake()
+        self._request_turn()
 
     def send_acknowledgments(self) -> None:
         with self._lock:
@@ -98,7 +99,7 @@ class Gate:
     def wake(self) -> None:
         """Lets the thread of the consumer look for a free slot."""
         if self._waiting or self._most or not self.is_open:
-            self._inbox.wake()
+            self._request_turn()
 
     def close(self, others: Iterable[Any]) -> None:
         """Stops leasing, and returns the jobs of the waiting requests and of `others`. Any thread can call this."""
@@ -148,7 +149,14 @@ class Gate:
             for claim in admitted:
                 claim.report_loss(f"the shutdown cannot enqueue it again ({error})")
 
+    def _request_turn(self) -> None:
+        """Each `wake` is a system call, and one serves all changes until the next turn."""
+        if not self._is_turn_due:
+            self._is_turn_due = True
+            self._inbox.wake()
+
     def _advance(self) -> None:
+        self._is_turn_due = False
         if not self.pool.is_active:
             return
         with self._lock:
@@ -194,7 +202,7 @@ class Gate:
             elif claim in self._undecided:
                 self._undecided.remove(claim)
                 self._admitted.append(claim)
-        self._inbox.wake()
+        self._request_turn()
 
     def _refuse(self, claim: Claim) -> None:
         self._undecided.discard(claim)

@@ -137,6 +137,7 @@ class Step(bootsteps.StartStopStep):
         if not hub.readers:
             connection.register_with_event_loop(hub)
             self._consumer.pool.register_with_event_loop(hub)
+        connection.transport.wake()
         yield from hub.create_loop()
 
     def _drain(self, gate: Gate) -> None:
