@@ -9,7 +9,7 @@ use crate::blobs::{BlobError, Blobs, Content, OWN, Source};
 use crate::check::is_sha256;
 use crate::file_list::{FileList, SUFFIX, is_list};
 use crate::machine::{
-    Answer, Blob, BlobUsage, Command, JobView, Query, Settle, Settlement, limits,
+    Answer, Blob, BlobUsage, Command, Folder, JobView, Query, Settle, Settlement, limits,
 };
 use crate::queue::{cleanup, files::check_quota};
 use crate::service::{QueueService as _, RequestContext};
@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{StatusCode, Uri};
-use quorate_core::access::Role;
+use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::api::QueryCaller;
 use quorate_core::runtime::extract::{self, Path};
@@ -194,6 +194,13 @@ pub(super) struct Expected {
 }
 
 impl Expected {
+    /// Whether the name is that of a large value with this hash. Any producer may store one, because other content is rejected.
+    fn verifies_value(&self, name: &str) -> bool {
+        let segments = Vec::from_iter(name.split('/'));
+        matches!(segments[..], [_, _, "values", hash, _, _] if self.sha256.as_deref() == Some(hash))
+            && Folder::of(name).is_some()
+    }
+
     /// Makes a source fail at its end if it has another hash.
     fn of(self, name: &str, source: Source) -> Result<Source, Error> {
         let Some(sha256) = self.sha256 else {
@@ -295,7 +302,9 @@ pub(super) async fn put(
     // A copy keeps the name of its file, which can have any characters.
     let folder = super::uploads::folder_of(&name, expected.sha256.as_deref());
     check_name(folder.unwrap_or(&name))?;
-    api.service.check_upload(&caller, &name).await?;
+    if !(expected.verifies_value(&name) && caller.may(Role::Producer, Scope::Any)) {
+        api.service.check_upload(&caller, &name).await?;
+    }
     if name.starts_with(OWN) {
         let query = Query::BlobStore { names: Vec::new() };
         let view = api.service.query(&caller, query).await?.blob_store()?;
