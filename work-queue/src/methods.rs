@@ -29,6 +29,8 @@ macro_rules! methods {
                     [check: self::redrive(queue, redrive), apply: redrive(&queue, &redrive, after)];
                 enqueue EnqueueRequest EnqueueResponse = Enqueue { queue, jobs }
                     [check: new_jobs(jobs), apply: enqueue(&queue, jobs)];
+                broadcast BroadcastRequest CountResponse = Broadcast { name, job }
+                    [check: job::broadcast(job), apply: broadcast(&name, job)];
                 extend ExtendRequest KeptResponse = Extend { lease, session, lease_ms }
                     [check: self::lease_ms(*lease_ms), apply: extend(lease, session, lease_ms)];
                 checkpoint CheckpointRequest KeptResponse = Checkpoint { lease, session, number, data }
@@ -96,6 +98,7 @@ macro_rules! methods {
                 };
                 wait_job WaitJobRequest Job = WaitJob { job, wait_ms };
                 wait_batch WaitBatchRequest Batch = WaitBatch { batch, counts, wait_ms };
+                wait_for_work WaitForWorkRequest WaitForWorkResponse = WaitForWork { queues, worker, session, provides, wait_ms };
                 list_events ListEventsRequest ListEventsResponse = Events { subject, after, wait_ms };
                 get_schedule GetScheduleRequest ScheduleStatus = Schedule { name };
                 list_schedules ListSchedulesRequest ListSchedulesResponse = Schedules { after = page_token, limit = page_size };

@@ -148,8 +148,16 @@ impl QueueService for QueueNode {
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
-        let wait = query.wait();
-        let mut answer = self.watch(query, wait, caller.timeout).await?;
+        let (wait, mut timeout) = (query.wait(), caller.timeout);
+        let needed = limits::TEMPORARY_LEVEL;
+        // A leader of an earlier version could not decode the query.
+        if matches!(query, Query::WaitForWork { .. }) && self.applied_level() < needed {
+            let begin = Instant::now();
+            let level = Box::pin(self.active_level(timeout)).await?;
+            check::feature_at_level("waiting for several queues", needed, level)?;
+            timeout = timeout.saturating_sub(begin.elapsed());
+        }
+        let mut answer = self.watch(query, wait, timeout).await?;
         if let Answer::BlobStore(view) = &mut answer {
             view.cluster_id = cluster_of(self)?;
         }
@@ -288,6 +296,7 @@ mod tests {
             lease_ms: Some(30_000),
             heartbeat: 0,
             provides: Default::default(),
+            temporary_ms: None,
         });
         let mut granted = Vec::new();
         for _ in 0..2 {

@@ -59,7 +59,7 @@ pub trait QueueService: Send + Sync + 'static {
 pub(crate) fn is_idempotent(command: &Command) -> bool {
     match command {
         // Only the first settlement of a lease counts, but a repeated request for work leases more jobs.
-        Command::Settle { then, .. } => then.is_none(),
+        Command::Settle { then, .. } => then.as_ref().is_none_or(|it| it.max == 0),
         // The number prevents a delayed copy from replacing a newer checkpoint.
         Command::Checkpoint { number, .. } => *number > 0,
         // `FeedRun` and `Emit` ignore the items at indexes that were already received.

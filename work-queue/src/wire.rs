@@ -356,7 +356,7 @@ messages! {
         not_before = not_before_ms
     }
     Counts = Counts { ready delayed leased completed dead cancelled blocked }
-    QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining held_dead }
+    QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining held_dead temporary_ms }
     Waiting = Waiting { rule detail jobs, since = since_ms }
     JobRules = JobRules { dedupe depends_on timeout_ms, deadline = deadline_ms }
     Sharing = Sharing { concurrency_key fairness_key weight requires idempotent }
@@ -386,7 +386,7 @@ messages! {
         created = created_ms, finished = finished_ms
     }
     ChildView = Child { index job state attempts result result_is_json outputs }
-    LeaseRequest = LeaseRequest { queue worker session max lease_ms heartbeat provides } + wait_ms |_request| { 0 }
+    LeaseRequest = LeaseRequest { queue worker session max lease_ms heartbeat provides temporary_ms } + wait_ms |_request| { 0 }
     Lease = Lease {
         id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch stage timeout_ms
     } + fencing_token |lease| { lease.id.token().0 }
@@ -601,6 +601,8 @@ responses! {
         Reply |r| Self::Folders(read("states", r.states)?);
     BlobStore Answer::BlobStore(view) => (*view).into_pb(), Answer |r| Self::BlobStore(Box::new(Wire::from_pb(r)?));
     CacheLookup Answer::CacheEntry(found) => (*found).into_pb(), Answer |r| Self::CacheEntry(Box::new(Wire::from_pb(r)?));
+    WaitForWorkResponse Answer::ReadyQueues(queues) => pb::WaitForWorkResponse { queues: queues.into_pb() },
+        Answer |r| Self::ReadyQueues(read("queues", r.queues)?);
     Worker Answer::Worker(view) => (*view).into_pb(), Answer |r| Self::Worker(Box::new(Wire::from_pb(r)?));
     Queue Answer::Queue(queue) => (*queue).into_pb(), Answer |r| Self::Queue(Box::new(Wire::from_pb(r)?));
     Job Answer::Job(job) => (*job).into_pb(), Answer |r| Self::Job(Box::new(Wire::from_pb(r)?));

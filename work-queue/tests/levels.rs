@@ -1,5 +1,6 @@
 //! Proves the limits and defaults that depend on the machine level, with real replicas.
 
+use crate::container::Container;
 use crate::library::double;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
@@ -9,6 +10,7 @@ use quorate_work_queue::{
     Bytes, CancellationToken, Code, Context, Error, Item, Job, JobError, Name, NewJob, NewRun,
     NodeConfig, PipelineSpec, Principal, Queue, Schedule, Settings, Worker,
 };
+use serde_json::json;
 use std::time::Duration;
 
 /// Serves the API of a replica, and returns its URL.
@@ -160,6 +162,35 @@ async fn edition_2_needs_level_3() {
         assert_eq!(set_timeouts(&remote).await, [None; 4]);
         node.shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn temporary_queues_need_level_3() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = of_release("0.1.1", &dir).await;
+    let server = Container::in_front_of(node.service()).await;
+    let sidecar = server.sidecar().await;
+    for code in [json!("level_not_active"), json!(null)] {
+        for (path, body) in [
+            (
+                "/v1/queues/t/leases",
+                json!({"worker": "w", "temporary_ms": 1, "wait_ms": 10}),
+            ),
+            ("/v1/broadcasts/t", json!({"payload": 1})),
+            ("/v1/leases/wait", json!({"worker": "w", "queues": ["t"]})),
+        ] {
+            for container in [&server, &sidecar] {
+                assert_eq!(
+                    container.http().post(path, &body).await.json()["code"],
+                    code,
+                    "{path}"
+                );
+            }
+        }
+        let (cluster, caller) = (node.administration().unwrap(), Principal::anonymous());
+        assert_eq!(cluster.upgrade(&caller, 3).await, Ok(3));
+    }
+    node.shutdown().await;
 }
 
 /// Sends a value that exceeds the limit of level 1 in each kind of request, and returns the errors.

@@ -47,9 +47,13 @@ impl Render for QueueView {
         let speculation = settings
             .speculation
             .map(|rule| format!("quantile {}, budget {}", rule.quantile, rule.budget));
+        let temporary = self
+            .temporary_ms
+            .map(|ms| format!("removed after {} without use", duration(ms)));
         let per_key = &settings.rate.per_key;
         Table::fields()
             .field("queue", &self.name)
+            .field_if("temporary", temporary)
             .field("paused", self.paused)
             .field_if("draining", self.draining.then_some(true))
             .field_each("waiting", self.waiting.iter().map(|it| &it.detail))
@@ -98,6 +102,7 @@ impl Item for QueueView {
             .column("STATE", |queue| match (queue.paused, queue.draining) {
                 (true, _) => "paused",
                 (false, true) => "draining",
+                (false, false) if queue.temporary_ms.is_some() => "temporary",
                 (false, false) => "running",
             })
             .build()

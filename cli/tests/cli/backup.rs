@@ -26,6 +26,7 @@ async fn lease(queue: &Queue, name: &str) -> (JobId, LeaseId) {
         lease_ms: Some(600_000),
         heartbeat: 0,
         provides: Default::default(),
+        temporary_ms: None,
     };
     let reply = queue
         .service()

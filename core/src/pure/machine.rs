@@ -298,6 +298,23 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
+    /// Like [`StateMachine::watch_key`], for a query that waits for a change of any of several objects. The list is empty if the
+    /// query can be answered now.
+    fn watch_keys(&self, query: &Self::Query) -> Vec<u64> {
+        Vec::from_iter(self.watch_key(query))
+    }
+
+    /// Returns the key, if any, whose waiting queries this event wakes, in addition to [`StateMachine::changed_keys`].
+    fn signaled_key(_: &Self::Event) -> Option<u64> {
+        None
+    }
+
+    /// Whether a query that waits for the key of this event may have an answer now. If not, its other objects are not examined. Of
+    /// the events of an entry that have the same key, only one is passed.
+    fn may_end_watch(&self, _: &Self::Query, _: &Self::Event) -> bool {
+        true
+    }
+
     /// Returns the keys of the objects that the last entry has changed. It is called only while queries wait.
     fn changed_keys(&self) -> impl Iterator<Item = u64> {
         std::iter::empty()

@@ -212,6 +212,9 @@ pub struct Queue {
     /// Dead jobs that count towards `max_jobs`. `counts.dead` also includes those that have moved to another queue.
     #[prost(uint64, tag = "9")]
     pub held_dead: u64,
+    /// For a temporary queue: the time without a request for work after which it is removed.
+    #[prost(uint64, optional, tag = "10")]
+    pub temporary_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureQueueRequest {
@@ -466,6 +469,14 @@ pub struct EnqueueResponse {
     pub duplicates: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BroadcastRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// It has no batch, dedupe key or dependencies.
+    #[prost(message, optional, tag = "2")]
+    pub job: ::core::option::Option<NewJob>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EnqueueStreamRequest {
     /// Returned with the response. With `stream`, this is the number within that stream, from 1, and a repeated
     /// number returns the first response.
@@ -712,7 +723,7 @@ pub struct LeaseRequest {
     /// The session of the worker. If it is absent or 0, a session is opened.
     #[prost(fixed64, optional, tag = "3")]
     pub session: ::core::option::Option<u64>,
-    /// Maximum number of leases. 0 means 1.
+    /// Maximum number of leases. 0 means 1, unless `temporary_ms` is set.
     #[prost(uint32, tag = "4")]
     pub max: u32,
     /// The queue's setting when absent.
@@ -728,6 +739,32 @@ pub struct LeaseRequest {
     /// All resources of the worker, including those that its jobs use.
     #[prost(message, repeated, tag = "8")]
     pub provides: ::prost::alloc::vec::Vec<Resource>,
+    /// Creates the queue as a temporary one, or renews it. It is removed with its jobs after this time without a request
+    /// for work, from 1 to 86400000. Needs machine level 3. Check `Info.level` first: older servers ignore the field.
+    #[prost(uint64, optional, tag = "9")]
+    pub temporary_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WaitForWorkRequest {
+    /// From 1 to 1000 names. The queues need not exist.
+    #[prost(string, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// This field and the next two are those of the LeaseRequest that would follow.
+    #[prost(string, tag = "2")]
+    pub worker: ::prost::alloc::string::String,
+    #[prost(fixed64, optional, tag = "3")]
+    pub session: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "4")]
+    pub provides: ::prost::alloc::vec::Vec<Resource>,
+    /// Up to 60000.
+    #[prost(uint64, tag = "5")]
+    pub wait_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForWorkResponse {
+    /// In the order of the request. Empty if there was no work in time.
+    #[prost(string, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Lease {
@@ -3096,6 +3133,29 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "EnqueueStream"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Adds a copy of a job to each temporary queue that is called `name` or `name.SUFFIX`, where SUFFIX has no dot,
+        /// and returns their number. Skips full queues, and creates none. Needs machine level 3.
+        pub async fn broadcast(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BroadcastRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/Broadcast",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "Broadcast"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Leases jobs, and waits for them if `wait_ms` is set. The list is empty if no job was available in time.
         pub async fn lease(
             &mut self,
@@ -3116,6 +3176,32 @@ pub mod queues_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "Lease"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns those of several queues in which a worker would get a job now, and waits for one if `wait_ms` is set.
+        /// Needs machine level 3.
+        pub async fn wait_for_work(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForWorkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForWorkResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/WaitForWork",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "WaitForWork"));
             self.inner.unary(req, path, codec).await
         }
         /// Settles leases, each on its own. Also leases the next jobs if `then` is set.
@@ -4359,11 +4445,26 @@ pub mod queues_server {
             tonic::Response<Self::EnqueueStreamStream>,
             tonic::Status,
         >;
+        /// Adds a copy of a job to each temporary queue that is called `name` or `name.SUFFIX`, where SUFFIX has no dot,
+        /// and returns their number. Skips full queues, and creates none. Needs machine level 3.
+        async fn broadcast(
+            &self,
+            request: tonic::Request<super::BroadcastRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
         /// Leases jobs, and waits for them if `wait_ms` is set. The list is empty if no job was available in time.
         async fn lease(
             &self,
             request: tonic::Request<super::LeaseRequest>,
         ) -> std::result::Result<tonic::Response<super::LeaseResponse>, tonic::Status>;
+        /// Returns those of several queues in which a worker would get a job now, and waits for one if `wait_ms` is set.
+        /// Needs machine level 3.
+        async fn wait_for_work(
+            &self,
+            request: tonic::Request<super::WaitForWorkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForWorkResponse>,
+            tonic::Status,
+        >;
         /// Settles leases, each on its own. Also leases the next jobs if `then` is set.
         async fn settle(
             &self,
@@ -5317,6 +5418,49 @@ pub mod queues_server {
                     };
                     Box::pin(fut)
                 }
+                "/quorate.queue.v1.Queues/Broadcast" => {
+                    #[allow(non_camel_case_types)]
+                    struct BroadcastSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::BroadcastRequest>
+                    for BroadcastSvc<T> {
+                        type Response = super::CountResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BroadcastRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::broadcast(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BroadcastSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/quorate.queue.v1.Queues/Lease" => {
                     #[allow(non_camel_case_types)]
                     struct LeaseSvc<T: Queues>(pub Arc<T>);
@@ -5345,6 +5489,51 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LeaseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/WaitForWork" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForWorkSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::WaitForWorkRequest>
+                    for WaitForWorkSvc<T> {
+                        type Response = super::WaitForWorkResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForWorkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::wait_for_work(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForWorkSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

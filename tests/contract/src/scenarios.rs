@@ -96,6 +96,7 @@ fn request(session: Option<SessionId>, max: u32) -> LeaseRequest {
         lease_ms: None,
         heartbeat: 0,
         provides: Default::default(),
+        temporary_ms: None,
     }
 }
 

@@ -185,6 +185,7 @@ pub const TARGETS: &[Target] = &[
                 lease_ms: Some(1),
                 heartbeat: 0,
                 provides: Default::default(),
+                temporary_ms: None,
             };
             let query = queue::Query::Jobs {
                 queue: queue.clone(),

@@ -90,6 +90,7 @@ impl Backlog {
                 lease_ms: None,
                 heartbeat: 0,
                 provides: Default::default(),
+                temporary_ms: None,
             });
             let (opened, leases) = service.execute(&caller, request).await?.leased()?;
             session = Some(opened);

@@ -279,6 +279,7 @@ async fn work(
             lease_ms: Some(LEASE_MS),
             heartbeat: 0,
             provides: Default::default(),
+            temporary_ms: None,
         };
         let asked = Instant::now();
         let leased = service

@@ -144,6 +144,7 @@ impl Client {
             lease_ms: Some(1_500),
             heartbeat: 0,
             provides: Default::default(),
+            temporary_ms: None,
         });
         Command::Settle {
             settle: Vec::from_iter(settle),

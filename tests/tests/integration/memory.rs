@@ -247,6 +247,7 @@ async fn lease(queue: &Queue, name: &Name, max: u32) -> Vec<Lease> {
         lease_ms: None,
         heartbeat: 0,
         provides: Default::default(),
+        temporary_ms: None,
     };
     let reply = execute(queue, Command::lease(request)).await;
     reply.leased().unwrap().1

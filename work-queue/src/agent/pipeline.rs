@@ -333,6 +333,7 @@ mod tests {
                 lease_ms: None,
                 heartbeat: 0,
                 provides: Resources::new(),
+                temporary_ms: None,
             });
             let reply = service.execute(&caller, request).await.unwrap();
             let lease = reply.leased().unwrap().1.remove(0);

@@ -401,7 +401,41 @@ impl Authorized {
         }
     }
 
-    async fn checked_query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
+    /// Checks the queues of a wait for work, and gives it the worker that a request for work would have.
+    async fn check_wait(&self, caller: &RequestContext, query: &mut Query) -> Result<(), Error> {
+        let operation = query.operation();
+        let Query::WaitForWork {
+            queues,
+            worker,
+            session,
+            ..
+        } = query
+        else {
+            return Ok(());
+        };
+        for queue in &*queues {
+            caller.require(operation, Role::Reader, queue.into())?;
+        }
+        *worker = qualified(caller, worker);
+        if !caller.may(Role::Worker, Scope::All) {
+            // The session of another client is ignored, like one that has expired.
+            let need = session.and_then(needs::of_session);
+            let owners = self
+                .checker(caller, operation, need.as_slice())
+                .await?
+                .owners;
+            let owner = |id| owners.get(&ObjectId::Session(id)).map(|it| &**it);
+            session.take_if(|id| owner(*id) != Some(client_name(caller)));
+        }
+        Ok(())
+    }
+
+    async fn checked_query(
+        &self,
+        caller: &RequestContext,
+        mut query: Query,
+    ) -> Result<Answer, Error> {
+        self.check_wait(caller, &mut query).await?;
         let (need @ (role, object), operation) = (needs::of_query(&query), query.operation());
         self.checker(caller, operation, &[need])
             .await?

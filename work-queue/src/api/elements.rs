@@ -51,6 +51,7 @@ elements! {
     };
     Command: |command| match command {
         Command::Enqueue { jobs, .. } => jobs.elements(),
+        Command::Broadcast { job, .. } => job.elements(),
         Command::Settle { settle, then } => settle.elements() + then.as_ref().map_or(0, |then| then.provides.elements()),
         command => command.new_items().elements(),
     };

@@ -166,6 +166,8 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         | Query::WaitBatch { batch, .. }
         | Query::BatchResults { batch, .. } => Object::Id(ObjectId::Batch(*batch)),
         Query::Owners { .. } => ALL,
+        // Each of its queues is checked separately.
+        Query::WaitForWork { .. } => ANY,
         // Each client that stores a file needs the quota.
         Query::BlobStore { .. } => ANY,
         Query::Queues { .. }

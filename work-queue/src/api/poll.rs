@@ -5,6 +5,7 @@
 //! written to the replicated log.
 
 use super::Api;
+use super::elements::ELEMENT_BYTES;
 use crate::check;
 use crate::machine::{
     Answer, Command, LeaseRequest, Leased, Position, Query, QueueEvent, SessionId, Settle, Settled,
@@ -16,6 +17,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::OpKey;
+use quorate_core::runtime::{ProcessRole, backpressure};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,6 +26,9 @@ use tokio::time::Instant;
 /// client receives the jobs that are ready. The wait is not zero, because a request without a wait is written to the log even if
 /// it finds no work.
 const FIRST_WAIT: Duration = Duration::from_millis(5);
+
+/// A long poll renews its temporary queue for at least this time, which outlasts the short polls until the next renewal.
+const TEMPORARY_MIN: Duration = WORK_WAIT_MAX.saturating_mul(3);
 
 /// A query may wait longer than requested if it is retried. It is ended after this additional time.
 const OVERTIME_MAX: Duration = Duration::from_secs(1);
@@ -48,6 +53,9 @@ impl Api {
         let wait = query.wait();
         if !wait.is_zero() {
             check::query(&query)?;
+            if let Query::WaitForWork { queues, .. } = &query {
+                backpressure::charge_request(queues.len() * ELEMENT_BYTES)?;
+            }
             tokio::select! {
                 answer = self.service.query(caller, query.clone()) => return answer,
                 () = self.drain.cancelled() => {}
@@ -95,6 +103,8 @@ impl Api {
         wait_ms: u64,
     ) -> Result<(Vec<Settled>, Option<Leased>), Error> {
         check::wait_ms(wait_ms)?;
+        let wants_jobs = then.as_ref().is_some_and(|it| it.max > 0);
+        let wait_ms = if wants_jobs { wait_ms } else { 0 };
         let end = Instant::now() + Duration::from_millis(wait_ms);
         if settle.is_empty() {
             return Ok(match then {
@@ -135,6 +145,7 @@ impl Api {
         end: Instant,
     ) -> Result<Leased, Error> {
         let mut wait_max = FIRST_WAIT;
+        let mut renewed = None;
         loop {
             let begin = Instant::now();
             let left = end.saturating_duration_since(begin);
@@ -159,15 +170,64 @@ impl Api {
             let Some(reply) = reply else {
                 return Ok((request.session.unwrap_or(SessionId::NONE), Vec::new()));
             };
+            if let Err(error) = &reply
+                && request.max > 0
+                && matches!(error.code, Code::OverQuota | Code::StorageFull)
+            {
+                // A cluster that grants no leases still accepts renewals.
+                self.renew_temporary(caller, &request, &mut renewed, true)
+                    .await?;
+            }
             let (session, leases) = reply?.leased()?;
             // An empty response that arrives before the wait has ended is the stored response to an earlier request with the same
             // key.
             let is_stored = begin.elapsed() < wait;
-            if !leases.is_empty() || wait == left || is_ending || is_stored {
+            let is_last = wait == left || is_ending || is_stored;
+            if leases.is_empty() && !wait.is_zero() {
+                self.renew_temporary(caller, &request, &mut renewed, is_last)
+                    .await?;
+            }
+            if !leases.is_empty() || is_last {
                 return Ok((session, leases));
             }
             wait_max = WORK_WAIT_MAX;
         }
+    }
+
+    /// Creates or renews the temporary queue of a request after a short poll that was not logged. `renewed` has the time and the
+    /// duration of the previous renewal.
+    async fn renew_temporary(
+        &self,
+        caller: &RequestContext,
+        request: &LeaseRequest,
+        renewed: &mut Option<(Instant, Duration)>,
+        is_last: bool,
+    ) -> Result<(), Error> {
+        let duration = match request.temporary_ms.map(Duration::from_millis) {
+            None => return Ok(()),
+            // The server has done it for this short poll.
+            Some(_) if self.role == ProcessRole::Sidecar => return Ok(()),
+            Some(duration) if is_last => duration,
+            Some(duration) => duration.max(TEMPORARY_MIN),
+        };
+        if renewed.is_some_and(|(at, last)| last == duration && at.elapsed() < duration / 3) {
+            return Ok(());
+        }
+        *renewed = Some((Instant::now(), duration));
+        // The key of the request belongs to the poll that finds jobs.
+        let caller = RequestContext {
+            key: None,
+            wait: Duration::ZERO,
+            timeout: RequestContext::default().timeout,
+            ..caller.clone()
+        };
+        let command = Command::lease(LeaseRequest {
+            session: None,
+            max: 0,
+            temporary_ms: Some(crate::millis(duration)),
+            ..request.clone()
+        });
+        self.service.execute(&caller, command).await.map(drop)
     }
 }
 

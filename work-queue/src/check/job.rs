@@ -29,6 +29,16 @@ pub(crate) fn new_job(job: &mut NewJob) -> Result<(), Error> {
     labels(&mut job.labels)
 }
 
+/// Checks the job of a broadcast.
+pub(super) fn broadcast(job: &mut NewJob) -> Result<(), Error> {
+    ensure!(
+        job.batch.is_none() && job.dedupe_key.is_none() && job.rules().depends_on.is_empty(),
+        InvalidArgument,
+        "batch, dedupe_key, depends_on: leave them out of a broadcast; an idempotency key makes its retries safe"
+    );
+    new_job(job)
+}
+
 fn rules(job: &NewJob) -> Result<(), Error> {
     let Some(rules) = &job.rules else {
         return Ok(());

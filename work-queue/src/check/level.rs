@@ -28,11 +28,7 @@ pub fn depends_on_level(command: &Command) -> bool {
 /// Fails if a value is too large for this level, or if the command needs a higher one.
 pub fn at_level(command: &mut Command, level: u16) -> Result<(), Error> {
     if let Some((needed, feature)) = command.needed_level() {
-        ensure!(
-            level >= needed,
-            LevelNotActive,
-            "{feature} needs machine level {needed}; update all nodes, and then run `quorate cluster upgrade`"
-        );
+        feature_at_level(feature, needed, level)?;
     }
     let payload = |value: &Bytes| bytes("payload", value.len(), level);
     match command {
@@ -49,6 +45,19 @@ pub fn at_level(command: &mut Command, level: u16) -> Result<(), Error> {
             each("items", command.new_items(), |item| payload(&item.payload))
         }
     }
+}
+
+/// Checks that the machine level that a feature needs is active.
+///
+/// # Errors
+/// `level_not_active`.
+pub fn feature_at_level(feature: &str, needed: u16, level: u16) -> Result<(), Error> {
+    ensure!(
+        level >= needed,
+        LevelNotActive,
+        "{feature} needs machine level {needed}; update all nodes, and then run `quorate cluster upgrade`"
+    );
+    Ok(())
 }
 
 /// Checks the size of a payload, a result or a checkpoint.

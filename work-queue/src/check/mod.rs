@@ -21,7 +21,7 @@ mod settings;
 pub(crate) use field::is_sha256;
 pub(crate) use field::{blob, range, text, within};
 pub(crate) use job::new_job;
-pub use level::{at_level, depends_on_level};
+pub use level::{at_level, depends_on_level, feature_at_level};
 pub(crate) use pipeline::items;
 pub(crate) use resources::resources;
 
@@ -64,6 +64,7 @@ macro_rules! check_command {
                 | Command::RevokeLeases { .. }
                 | Command::ForgetSessions { .. }
                 | Command::Tick { .. }
+                | Command::ExpireQueues { .. }
                 | Command::EvictCache { .. }
                 | Command::Evict { .. } => bail!(
                     Forbidden,
@@ -134,6 +135,21 @@ fn blob_settings(settings: &BlobSettings) -> Result<(), Error> {
 pub fn query(query: &Query) -> Result<(), Error> {
     match query {
         Query::Worker { worker } => text("worker", worker)?,
+        Query::WaitForWork {
+            queues,
+            worker,
+            provides,
+            ..
+        } => {
+            ensure!(
+                !queues.is_empty(),
+                InvalidArgument,
+                "queues: the list is empty; pass at least one name"
+            );
+            at_most("queues", queues.len(), limits::QUEUES_PER_WAIT_MAX)?;
+            text("worker", worker)?;
+            resources("provides", provides)?;
+        }
         Query::CacheEntry { key, .. } => edition::cache_key(key)?,
         Query::BlobStore { names } => blob_names(names)?,
         Query::Owners { ids } => at_most("ids", ids.len(), limits::PAGE_MAX as usize)?,
@@ -249,7 +265,13 @@ fn lease_request(request: &LeaseRequest) -> Result<(), Error> {
     text("worker", &request.worker)?;
     resources("provides", &request.provides)?;
     let max = limits::LEASES_PER_REQUEST_MAX as u32;
-    range("max", request.max, 1..=max)?;
+    let min = u32::from(request.temporary_ms.is_none());
+    range("max", request.max, min..=max)?;
+    positive(
+        "temporary_ms",
+        request.temporary_ms,
+        limits::TEMPORARY_MS_MAX,
+    )?;
     request.lease_ms.map_or(Ok(()), lease_ms)
 }
 

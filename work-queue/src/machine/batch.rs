@@ -40,6 +40,9 @@ impl QueueStateMachine {
             "this cluster already contains {batches} batches, which is the limit; cancel batches that will never be sealed"
         );
         let queues = [Some(name), join.as_ref().map(|(name, _)| name)];
+        for name in queues.iter().flatten() {
+            self.check_not_temporary(name, "the jobs of a batch")?;
+        }
         for queue in queues.iter().filter_map(|name| self.names.get((*name)?)) {
             self.quota(*queue).check_not_draining()?;
         }

@@ -9,7 +9,8 @@ use super::index::WAITING_END;
 use super::planted::{self, Bug};
 use super::rows::{QueueId, QueueSweep};
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::{NewJob, Reply, Settings};
+use super::temporary;
+use super::types::{Event, NewJob, Reply, Settings};
 use quorate_core::error::{Code, Error};
 use quorate_core::types::Name;
 
@@ -25,6 +26,7 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         if let Some(dead_letter) = &settings.dead_letter {
             self.check_dead_letter(name, dead_letter)?;
+            self.check_not_temporary(dead_letter, "dead letters")?;
             self.check_new_queues([name, dead_letter])?;
             self.queue_or_new(dead_letter)?;
         }
@@ -108,10 +110,19 @@ impl QueueStateMachine {
         if planted::is_active(Bug::DeletionLost) {
             return Ok(Reply::Done);
         }
-        self.names.remove(name);
+        self.begin_deletion(ctx, id);
+        Ok(Reply::Done)
+    }
+
+    /// Frees the name of a queue that has no live lease and that no batch or run needs, and begins to remove its rows.
+    pub(super) fn begin_deletion(&mut self, ctx: &mut Ctx<'_>, id: QueueId) {
+        let name = self.queue(id).name.clone();
+        self.names.remove(&name);
+        if self.temporaries.remove(&temporary::entry(&name, id)) {
+            ctx.events.push(Event::Temporary(id.0));
+        }
         self.queue_mut(id).sweep = Some(QueueSweep::Delete);
         self.begin_sweep(ctx, id);
-        Ok(Reply::Done)
     }
 
     /// Whether this queue was deleted and its last rows are not removed yet.
@@ -164,6 +175,13 @@ impl QueueStateMachine {
 
     fn sweep_deleted(&mut self, ctx: &mut Ctx<'_>, id: QueueId, steps: usize) -> usize {
         for taken in 0..steps {
+            // A temporary queue can have waiting jobs. Their dependents and watchers must learn that they have ended.
+            if self.is_temporary(id)
+                && let Some(key) = self.index(id).first_from(0, WAITING_END)
+            {
+                self.cancel(ctx, self.index(id).job_of(key));
+                continue;
+            }
             if self.windows.remove_one(id)
                 || self.remove_bucket(id)
                 || self.remove_record(ctx.time, id)
@@ -179,7 +197,7 @@ impl QueueStateMachine {
                 }
                 self.index.remove(&id);
                 self.history.forget_queue(id);
-                self.tally.forget_queue(id);
+                self.tally.forget_queue(id, self.is_temporary(id));
                 self.queues.remove(&id);
                 self.sweeps.remove(&Sweep::Queue(id));
                 return taken;

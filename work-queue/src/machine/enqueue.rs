@@ -126,6 +126,7 @@ impl QueueStateMachine {
                 continue;
             }
             if let Some((batch, index)) = job.batch {
+                self.check_not_temporary(name, "the jobs of a batch")?;
                 self.check_open(batch, index)?;
             }
             if !job.rules().depends_on.is_empty() {

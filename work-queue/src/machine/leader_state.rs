@@ -1,4 +1,4 @@
-//! State that only the leader has: the timers of leases and sessions, the progress of attempts, and the
+//! State that only the leader has: the timers of leases, sessions and temporary queues, the progress of attempts, and the
 //! schedules that are due. The next leader starts all timers again.
 //!
 //! The leader follows the lease rule of `quorate_core::lease`. The timer of a lease starts when the lease is granted. An
@@ -19,6 +19,7 @@ use super::damage::Copies;
 use super::planted::{self, Bug};
 use super::rows::{Grant, Job};
 use super::store::QueueStateMachine;
+use super::temporary::QueueTimers;
 use super::types::{
     AttemptOutcome, Command, Event, ExpireCause, LeaseId, Progress, Renewal, Renewed, Reply,
     RevokeCause, SESSION_IDLE_MS, SessionId,
@@ -30,8 +31,8 @@ use quorate_core::table::{LookupMap, SortedSet};
 use quorate_core::types::{MonoInstant, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of leases or sessions in one command. A log entry that ends them takes a few milliseconds to apply.
-const DUE_MAX: usize = 1_000;
+/// Maximum number of leases, sessions or queues in one command. A log entry that ends them takes a few milliseconds to apply.
+pub(super) const DUE_MAX: usize = 1_000;
 
 /// Maximum number of schedules whose ticks are computed at a time. This takes a few milliseconds.
 const TICKS_MAX: usize = 100;
@@ -40,7 +41,7 @@ const TICKS_MAX: usize = 100;
 const UNLISTED_MAX: u32 = 2;
 
 /// Returns the parameters of a timer that needs no margin for clock drift, because no other host measures the same interval.
-fn local(ms: u64) -> LeaseParams {
+pub(super) fn local(ms: u64) -> LeaseParams {
     LeaseParams {
         lease_ms: ms,
         drift_permille: 0,
@@ -54,6 +55,7 @@ pub struct QueueLeaderState {
     /// Stall timers of leases.
     stalls: LeaseTimers<LeaseId>,
     sessions: LeaseTimers<SessionId>,
+    queues: QueueTimers,
     watched: LookupMap<LeaseId, Watch, LEASES_KEPT>,
     /// Unclaimed leases whose end has yet to be proposed.
     unclaimed: BTreeSet<LeaseId>,
@@ -232,6 +234,9 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
         for lease in machine.holds.values().flat_map(SortedSet::iter) {
             leader.watch(machine, *lease, now);
         }
+        for (_, queue) in &machine.temporaries {
+            leader.queues.restart(machine, queue.0, now);
+        }
         let due = machine.schedules.iter().filter(|(_, row)| row.is_due());
         leader.schedules = due.map(|(name, _)| name.clone()).collect();
         leader
@@ -315,6 +320,7 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
             Event::Schedule(name) => {
                 self.schedules.insert(name.clone());
             }
+            Event::Temporary(queue) => self.queues.restart(machine, *queue, now),
             Event::Ready { .. } | Event::ResourcesFreed(_) => {}
         }
     }
@@ -366,6 +372,8 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
             out.push(Command::ForgetSessions { sessions });
         }
 
+        out.extend(self.queues.take_due(machine, now));
+
         for name in std::iter::from_fn(|| self.schedules.pop_first()).take(TICKS_MAX) {
             let is_first = !std::mem::replace(&mut self.has_ticked, true);
             out.extend(
@@ -390,7 +398,12 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
             return Some(MonoInstant(0));
         }
         let leases = self.leases.next_due();
-        let timers = [leases, self.stalls.next_due(), self.sessions.next_due()];
+        let timers = [
+            leases,
+            self.stalls.next_due(),
+            self.sessions.next_due(),
+            self.queues.next_due(),
+        ];
         timers.into_iter().flatten().min()
     }
 }

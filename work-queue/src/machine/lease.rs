@@ -26,7 +26,8 @@ use std::sync::Arc;
 const REQUIREMENTS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
-    /// Validates a lease request, and returns its queue and session. Opens a session if the request names none.
+    /// Validates a lease request, and returns its queue and session. Opens a session if the request names none, unless it only
+    /// renews a temporary queue.
     pub(super) fn admit(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -34,9 +35,12 @@ impl QueueStateMachine {
     ) -> Result<(QueueId, SessionId), Error> {
         let session = self.session_of(request)?;
         if session.is_none() {
+            if request.max == 0 && request.temporary_ms.is_some() {
+                return Ok((self.use_queue(ctx, request)?, SessionId::NONE));
+            }
             self.check_new_session()?;
         }
-        let queue = self.queue_or_new(&request.queue)?;
+        let queue = self.use_queue(ctx, request)?;
         let session = match session {
             Some(session) => session,
             None => self.open_session(ctx, &request.worker, self.index(queue).slot)?,
@@ -54,6 +58,9 @@ impl QueueStateMachine {
         request: &LeaseRequest,
         (queue, session): (QueueId, SessionId),
     ) -> Vec<Lease> {
+        if session == SessionId::NONE {
+            return Vec::new();
+        }
         let row = self.queue(queue);
         let lease_ms = request.lease_ms.unwrap_or(row.settings.lease_ms);
         if row.last_request != Some(ctx.time) {

@@ -19,6 +19,7 @@ mod advance;
 mod backoff;
 mod batch;
 mod blobs;
+mod broadcast;
 mod cache;
 pub(crate) mod calendar;
 mod cancel;
@@ -52,6 +53,7 @@ pub mod planted;
 mod quarantine;
 mod query;
 mod quota;
+mod readiness;
 mod redrive;
 mod requester;
 mod restore;
@@ -69,6 +71,7 @@ mod speculation;
 mod stage;
 mod statistics;
 mod store;
+mod temporary;
 #[cfg(test)]
 mod tests;
 mod timeout;
@@ -119,6 +122,7 @@ impl StateMachine for QueueStateMachine {
     fn query_level(query: &Query) -> u16 {
         match query {
             Query::CacheEntry { .. } => limits::CACHE_LEVEL,
+            Query::WaitForWork { .. } => limits::TEMPORARY_LEVEL,
             _ => 1,
         }
     }
@@ -222,7 +226,7 @@ impl StateMachine for QueueStateMachine {
     fn wait_key(&self, command: &Command) -> Option<WaitKey> {
         let request = asks_for_work_only(command)?;
         let session = self.session_of(request).ok()?;
-        if request.max == 0 {
+        if request.max == 0 || self.check_temporary(request).is_err() {
             return None;
         }
         let object = request.queue.clone();
@@ -263,6 +267,41 @@ impl StateMachine for QueueStateMachine {
 
     fn watch_key(&self, query: &Query) -> Option<u64> {
         self.awaited(query)
+    }
+
+    fn watch_keys(&self, query: &Query) -> Vec<u64> {
+        match query {
+            Query::WaitForWork {
+                queues,
+                worker,
+                session,
+                provides,
+                ..
+            } => self.awaited_queues(queues, worker, *session, provides),
+            _ => Vec::from_iter(self.watch_key(query)),
+        }
+    }
+
+    fn signaled_key(event: &Event) -> Option<u64> {
+        match event {
+            Event::Ready { queue } => Some(readiness::key_of_queue(queue)),
+            _ => Self::signaled_class(event),
+        }
+    }
+
+    fn may_end_watch(&self, query: &Query, event: &Event) -> bool {
+        match (query, event) {
+            (
+                Query::WaitForWork {
+                    worker,
+                    session,
+                    provides,
+                    ..
+                },
+                Event::Ready { queue },
+            ) => self.has_work(queue, self.waiting_worker(worker, *session), provides),
+            _ => true,
+        }
     }
 
     fn changed_keys(&self) -> impl Iterator<Item = u64> {
@@ -352,6 +391,7 @@ macro_rules! execute {
                     Command::RevokeLeases { leases, cause } => Ok(self.revoke_leases(ctx, &leases, cause)),
                     Command::ForgetSessions { sessions } => Ok(self.forget_sessions(ctx, &sessions)),
                     Command::Evict { queue, max } => Ok(self.evict_jobs(ctx, &queue, max)),
+                    Command::ExpireQueues { queues } => Ok(self.expire_queues(ctx, &queues)),
                     Command::EvictCache { max } => Ok(self.evict_cache(max)),
                     Command::Tick { name, version, due, next } => Ok(self.tick(ctx, name, version, due, next)),
                     #[cfg(feature = "next-level")]

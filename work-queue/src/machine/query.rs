@@ -154,6 +154,13 @@ impl QueueStateMachine {
                 queue,
                 key,
             } => self.cache_entry(pipeline, queue, key),
+            Query::WaitForWork {
+                queues,
+                worker,
+                session,
+                provides,
+                ..
+            } => Answer::ReadyQueues(self.ready_queues(queues, &worker, session, &provides)),
             Query::Owners { ids } => Answer::Owners(ids.iter().map(|id| self.owner(*id)).collect()),
         })
     }
@@ -245,6 +252,7 @@ impl QueueStateMachine {
             waiting: self.queue_waiting(id, now),
             draining: row.draining,
             held_dead: index.held_dead(),
+            temporary_ms: row.temporary.map(|it| it.idle_ms),
         }
     }
 

@@ -73,6 +73,7 @@ impl QueueStateMachine {
         if let Some(name) = self.queue(job.queue).settings.dead_letter.clone()
             && can_move(job)
             && let Ok(queue) = self.queue_or_new(&name)
+            && !self.is_temporary(queue)
             && self.quota(queue).check(&[demand(self.job(id))]).is_ok()
         {
             if planted::is_active(Bug::DeadLetterTwice) {
@@ -123,6 +124,9 @@ impl QueueStateMachine {
         // The log may contain requests that were not checked.
         crate::check::redrive(name, redrive)?;
         self.check_steps_left()?;
+        if let Some(to) = &redrive.to {
+            self.check_not_temporary(to, "the moved jobs")?;
+        }
         let to = redrive
             .to
             .as_ref()

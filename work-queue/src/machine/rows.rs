@@ -12,6 +12,7 @@ use super::outcome::{CompletionRow, FailureRow};
 use super::pipeline::StageLink;
 use super::planted::{self, Bug};
 use super::speculation::Stragglers;
+use super::temporary::Temporary;
 use super::types::{
     Attempt, AttemptOutcome, BatchId, BatchState, Counts, Dedupe, DedupeUntil, DependencyId, JobId,
     JobRules, LeaseId, NewJob, OnDead, Origin, RevokeCause, SessionId, Settings, Sharing, State,
@@ -65,6 +66,8 @@ pub(super) struct Queue {
     /// from an earlier position.
     pub(super) first_revision: u64,
     pub(super) stragglers: Stragglers,
+    /// Present from the creation of the queue on, or never.
+    pub(super) temporary: Option<Temporary>,
     /// The number of its workers that are on probation or suspect (see `quarantine`). A restore counts them again.
     #[serde(skip)]
     pub(super) restricted_workers: u64,

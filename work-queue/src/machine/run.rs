@@ -111,7 +111,9 @@ impl QueueStateMachine {
             let mut stages = spec.stages.iter().filter(|stage| stage.is_runnable());
             stages.try_for_each(|stage| self.check_command(name, stage, compared))?;
         }
-        self.check_new_queues(spec.stages.iter().filter_map(|stage| stage.queue.as_ref()))?;
+        let queues = || spec.stages.iter().filter_map(|stage| stage.queue.as_ref());
+        queues().try_for_each(|queue| self.check_not_temporary(queue, "the jobs of a run"))?;
+        self.check_new_queues(queues())?;
         let (_, fed) = count_duplicates(0, 0, new.items.len())?;
         let kept = kept_inputs(&spec, &new.items);
         let plan = Plan::input(

@@ -127,6 +127,7 @@ impl QueueStateMachine {
             OverQuota,
             "this cluster already contains {schedules} schedules, which is the limit; delete those that are no longer used"
         );
+        self.check_not_temporary(&schedule.queue, "the jobs of a schedule")?;
         self.queue_or_new(&schedule.queue)?;
         let old = self.unlink_schedule(&name);
         // An application may store its schedules again at each start. This must not drop a tick that is due, or change the
@@ -254,7 +255,9 @@ impl QueueStateMachine {
         }
         let demand = (job.sharing.as_ref().map(Keys::new), job.bytes() as u64);
         if let Some(queue) = self.names.get(&row.schedule.queue)
-            && let Err(error) = self.quota(*queue).check(&[demand])
+            && let Err(error) = self
+                .check_not_temporary(&row.schedule.queue, "the jobs of a schedule")
+                .and_then(|()| self.quota(*queue).check(&[demand]))
         {
             reasons.push(Waiting::new(Rule::Quota, error.detail, at));
         }

@@ -93,6 +93,7 @@ impl QueueStateMachine {
         let outcomes = settle.map(|settle| self.settle_one(ctx, settle)).collect();
         let leased = then.zip(admitted).map(|(request, admitted)| {
             let leases = self.grant_leases(ctx, request, admitted);
+            self.end_use(ctx, request, admitted.0);
             (admitted.1, leases)
         });
         Ok(Reply::Settled { outcomes, leased })

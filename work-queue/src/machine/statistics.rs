@@ -3,6 +3,8 @@
 //! An *event* is anything that is counted, such as an enqueue or the end of an attempt. Each replica reports the events of the
 //! entries that it has proposed as the leader. Only the leader reports the current state. The history of the dashboard also needs
 //! the events of the other entries, so that it is the same on each replica.
+//!
+//! Temporary queues are left out. Their names would create series without end, and their backlog needs no operator.
 
 use super::rows::{QueueId, count_mut};
 use super::store::QueueStateMachine;
@@ -111,9 +113,11 @@ impl Tally {
         queues.entry(queue).or_default()
     }
 
-    pub(super) fn forget_queue(&mut self, queue: QueueId) {
+    pub(super) fn forget_queue(&mut self, queue: QueueId, is_temporary: bool) {
         self.followed.remove(&queue);
-        if let Some(activity) = self.queues.remove(&queue) {
+        if let Some(activity) = self.queues.remove(&queue)
+            && !is_temporary
+        {
             self.deleted.merge(&activity);
         }
     }
@@ -175,10 +179,11 @@ impl QueueStateMachine {
     /// Returns the statistics of each queue, or their totals if there are more than `queues_max`. `now` is the log time if this
     /// replica leads. The work grows with the queues and workers, and not with the jobs.
     pub fn statistics(&self, now: Option<LogTime>, queues_max: usize) -> Statistics {
-        let is_total = self.names.len() > queues_max;
+        let is_total = self.ordinary_queue_count() > queues_max;
         let mut rows = BTreeMap::new();
-        let key = |id: QueueId| (!is_total).then_some(id);
-        for (name, &id) in &self.names {
+        // No row has the key of a temporary queue.
+        let key = |id: QueueId| (!is_total || self.is_temporary(id)).then_some(id);
+        for (name, &id) in self.ordinary_queues() {
             let row = rows.entry(key(id)).or_insert_with(|| QueueStatistics {
                 name: (!is_total).then(|| name.clone()),
                 activity: Activity::default(),
@@ -210,7 +215,7 @@ impl QueueStateMachine {
                 }
             }
             capacity = vec![
-                ("queues", self.names.len(), self.capacity.queues),
+                ("queues", self.ordinary_queue_count(), self.capacity.queues),
                 ("sessions", self.sessions.len(), self.capacity.sessions),
                 ("batches", self.batches.len(), self.capacity.batches),
                 ("schedules", self.schedules.len(), limits::SCHEDULES_MAX),
@@ -254,7 +259,11 @@ impl QueueStateMachine {
             };
             (name.clone(), flow)
         };
-        self.names.iter().take(queues_max).map(flow).collect()
+        self.ordinary_queues().take(queues_max).map(flow).collect()
+    }
+
+    fn ordinary_queues(&self) -> impl Iterator<Item = (&Name, &QueueId)> {
+        self.names.iter().filter(|(_, id)| !self.is_temporary(**id))
     }
 
     fn add_backlog(&self, id: QueueId, now: LogTime, backlog: &mut Backlog) {

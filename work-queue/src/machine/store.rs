@@ -23,6 +23,7 @@ use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session, count_mut};
 use super::schedule::ScheduleRow;
 use super::statistics::Tally;
+use super::temporary::{self, Temporary};
 use super::types::{
     BatchId, DependencyId, Event, JobId, LeaseId, NewJob, RunId, SessionId, State, limits,
 };
@@ -126,6 +127,8 @@ pub struct QueueStateMachine {
 
     // Data derived from the above.
     pub(super) names: BTreeMap<Name, QueueId>,
+    /// The temporary queues among them, by the part of their name before its last dot.
+    pub(super) temporaries: BTreeSet<(String, QueueId)>,
     pub(super) index: BTreeMap<QueueId, QueueIndex>,
     /// Leases of all stored attempts, live or ended.
     pub(super) leases: DenseTable<LeaseId, JobId>,
@@ -200,6 +203,11 @@ impl QueueStateMachine {
         })
     }
 
+    /// Returns the number of queues that are not temporary.
+    pub(super) fn ordinary_queue_count(&self) -> usize {
+        self.names.len() - self.temporaries.len()
+    }
+
     /// Fails if the cluster has no room for those of these queues that do not exist yet.
     pub(super) fn check_new_queues<'a>(
         &self,
@@ -207,7 +215,10 @@ impl QueueStateMachine {
     ) -> Result<(), Error> {
         let names = names.into_iter();
         let new = BTreeSet::from_iter(names.filter(|name| !self.names.contains_key(*name)));
-        let (needed, max) = (self.names.len() + new.len(), self.capacity.queues);
+        let (needed, max) = (
+            self.ordinary_queue_count() + new.len(),
+            self.capacity.queues,
+        );
         ensure!(
             new.is_empty() || needed <= max,
             OverQuota,
@@ -223,6 +234,11 @@ impl QueueStateMachine {
             return Ok(*id);
         }
         self.check_new_queues([name])?;
+        Ok(self.create_queue(name, None))
+    }
+
+    /// Creates a queue with default settings. The caller has checked that there is room.
+    pub(super) fn create_queue(&mut self, name: &Name, temporary: Option<Temporary>) -> QueueId {
         self.header.queue_last = self
             .header
             .queue_last
@@ -242,11 +258,12 @@ impl QueueStateMachine {
             draining: false,
             first_revision: self.header.revision,
             stragglers: Default::default(),
+            temporary,
             restricted_workers: 0,
         };
         let is_new = self.link_queue(id, queue);
         assert!(is_new, "a new queue has a new name: {name}");
-        Ok(id)
+        id
     }
 
     /// Inserts a queue with everything that is derived from it. Returns false if it contradicts another one.
@@ -256,6 +273,9 @@ impl QueueStateMachine {
         }
         let index = QueueIndex::new(Slot::of(&queue.name));
         let is_deleted = queue.sweep == Some(QueueSweep::Delete);
+        if queue.temporary.is_some() && !is_deleted {
+            self.temporaries.insert(temporary::entry(&queue.name, id));
+        }
         (is_deleted || self.names.insert(queue.name.clone(), id).is_none())
             && self.index.insert(id, index).is_none()
             && self.queues.insert(id, queue).is_none()
@@ -504,6 +524,7 @@ impl QueueStateMachine {
         }
         let queue = self.queue(job.queue);
         (queue.sweep.is_some() && job.flags.has(JobFlags::EPOCH) != queue.epoch)
+            || (queue.temporary.is_some() && queue.sweep == Some(QueueSweep::Delete))
             || self.is_batch_cancelled(job)
             || self.is_run_cancelled(job)
     }

@@ -64,6 +64,7 @@ pub(super) fn answer_fields(answer: &mut Answer, visit: &mut impl FnMut(Field<'_
         | Answer::Worker(_)
         | Answer::Workers(..)
         | Answer::Owners(_)
+        | Answer::ReadyQueues(_)
         | Answer::Pipeline(_)
         | Answer::Pipelines(..)
         | Answer::Run(_)

@@ -32,6 +32,8 @@ pub(super) struct Worker {
     /// The number of its open sessions.
     pub(super) sessions: u32,
     pub(super) queues: BTreeMap<QueueId, WorkerRecord>,
+    /// Whether it has used only temporary queues. It is then removed with its last session.
+    is_temporary: bool,
 }
 
 /// The live leases of a worker, and the resources that they use.
@@ -126,7 +128,7 @@ impl QueueStateMachine {
         edit(&mut row);
         // A worker without sessions is normally stored for `RETENTION_MS`. It is removed at once if there are as many workers as
         // the limit of sessions, so that a client that invents names cannot fill the memory.
-        if row.is_needed() || self.workers.len() < self.capacity.sessions {
+        if row.is_needed() || (!row.is_temporary && self.workers.len() < self.capacity.sessions) {
             self.link_worker(name.clone(), row);
         }
     }
@@ -179,9 +181,11 @@ impl QueueStateMachine {
             row.seen = now;
             return;
         }
+        let is_temporary = queue.is_some_and(|queue| self.is_temporary(queue));
         self.change_worker(name, now, |row| {
             (row.seen, row.provides) = (now, provides.clone());
             if let Some(queue) = queue {
+                row.is_temporary = is_temporary && (row.is_temporary || row.queues.is_empty());
                 row.queues
                     .entry(queue)
                     .or_insert_with(|| WorkerRecord::new(now));

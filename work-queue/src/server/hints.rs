@@ -368,6 +368,7 @@ mod tests {
             }],
         };
         let queue = QueueView {
+            temporary_ms: None,
             name: name.clone(),
             settings: Settings {
                 max_jobs: 10_000,

@@ -8,7 +8,7 @@ use crate::service::{QueueService, RequestContext};
 use quorate_core::error::Error;
 use quorate_core::runtime::monitor::Sampler;
 use quorate_core::runtime::{Failure, StartContext, StartedService};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Starts a replica that stores its log in a database or in the data directory. Only `quorate dev` needs neither.
@@ -36,20 +36,34 @@ pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> 
     Ok(service.with_node(node))
 }
 
-/// Takes a sample for the history. It reads one page of queues and one of workers.
+/// Takes a sample for the history. It reads one page of ordinary queues and one of workers.
 async fn sample(node: QueueNode) -> Result<Observed, Error> {
     let (caller, limit) = (RequestContext::default(), limits::PAGE_MAX);
     let query = |query| QueueService::query(&node, &caller, query);
-    let (queues, _) = query(Query::Queues { after: None, limit })
-        .await?
-        .queues()?;
-    let (workers, _) = query(Query::Workers {
+    let (mut queues, mut temporary, mut after) = (Vec::new(), BTreeSet::new(), None);
+    loop {
+        let (page, next) = query(Query::Queues { after, limit }).await?.queues()?;
+        for queue in page {
+            match queue.temporary_ms {
+                Some(_) => drop(temporary.insert(queue.name)),
+                None => queues.push(queue),
+            }
+        }
+        after = next;
+        if after.is_none() || queues.len() >= limit as usize {
+            break;
+        }
+    }
+    let (mut workers, _) = query(Query::Workers {
         after: None,
         limit,
         queue: None,
     })
     .await?
     .workers()?;
+    for worker in &mut workers {
+        worker.queues.retain(|it| !temporary.contains(&it.queue));
+    }
     let own = node.observe(move |it, _| (it.machine().flows(limit as usize), it.room_bytes()));
     let (flows, room_bytes) = own.await.unwrap_or_default();
     Ok(Observed {

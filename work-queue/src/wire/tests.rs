@@ -206,9 +206,9 @@ prop_compose! {
 prop_compose! {
     fn lease_request()(
         queue in name(), worker in text(), session in of(session_id()), max in 1..=u32::MAX,
-        lease_ms in of(any::<u64>()), heartbeat in any::<u64>(), provides in resources(),
+        lease_ms in of(any::<u64>()), heartbeat in any::<u64>(), provides in resources(), temporary_ms in of(any::<u64>()),
     ) -> LeaseRequest {
-        LeaseRequest { queue, worker, session, max, lease_ms, heartbeat, provides }
+        LeaseRequest { queue, worker, session, max, lease_ms, heartbeat, provides, temporary_ms }
     }
 }
 
@@ -469,8 +469,8 @@ prop_compose! {
 
 prop_compose! {
     fn queue_view()(name in name(), settings in settings(), (paused, draining) in any::<(bool, bool)>(),
-        counts in counts(), (bytes, oldest_age_ms, held_dead) in any::<(u64, u64, u64)>(), waiting in waiting()) -> QueueView {
-        QueueView { name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining, held_dead }
+        counts in counts(), (bytes, oldest_age_ms, held_dead, temporary_ms) in any::<(u64, u64, u64, Option<u64>)>(), waiting in waiting()) -> QueueView {
+        QueueView { name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining, held_dead, temporary_ms }
     }
 }
 
@@ -589,10 +589,15 @@ fn check_query(query: Query) {
 proptest! {
     #[test]
     fn requests(
-        command in command(), query in query(), request in lease_request(), settle in settle(),
+        command in command(), query in query(), request in lease_request(), settle in settle(), job in new_job(),
     ) {
         check_command(command);
         check_query(query);
+        let LeaseRequest { queue, worker, session, provides, heartbeat: wait_ms, .. } = request.clone();
+        let queues = vec![queue.clone(); 2];
+        check_method::<_, pb::WaitForWorkResponse>(Answer::ReadyQueues(queues.clone()));
+        check_method::<_, pb::WaitForWorkRequest>(Query::WaitForWork { queues, worker, session, provides, wait_ms });
+        check_method::<_, pb::BroadcastRequest>(Command::Broadcast { name: queue, job });
         check::<_, pb::LeaseRequest>(request);
         check::<_, pb::Settlement>(settle);
     }

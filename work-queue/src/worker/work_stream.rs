@@ -181,6 +181,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
                 lease_ms: hello.lease_ms,
                 heartbeat: hello.heartbeat,
                 provides,
+                temporary_ms: None,
             },
             wait: Duration::from_millis(heartbeat_ms / 2).clamp(WORK_WAIT_MIN, WORK_WAIT_MAX),
             requests,

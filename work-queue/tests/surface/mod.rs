@@ -7,6 +7,7 @@ mod jobs;
 mod leases;
 mod openapi;
 mod pipelines;
+mod temporary;
 
 use crate::container::http::Http;
 use serde_json::{Value, json};

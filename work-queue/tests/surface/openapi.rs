@@ -63,6 +63,8 @@ const ROUTES: &[&str] = &[
     "GET /v1/queues/{queue}/jobs",
     "POST /v1/queues/{queue}/leases",
     "POST /v1/leases/settle",
+    "POST /v1/leases/wait",
+    "POST /v1/broadcasts/{name}",
     "POST /v1/leases/{lease}/complete",
     "POST /v1/leases/{lease}/fail",
     "POST /v1/leases/{lease}/release",

@@ -9,6 +9,7 @@ mod file;
 mod pipelines;
 mod table;
 mod teams;
+mod temporary;
 
 use crate::support::{TIMEOUT, command, free_address, quorate, until};
 use bytes::Bytes;

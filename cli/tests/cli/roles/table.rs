@@ -62,6 +62,8 @@ fn body(request: &str, names: &Value) -> Value {
     match (method, path.rsplit('/').next().unwrap()) {
         ("GET" | "DELETE", _) => Value::Null,
         (_, "jobs") => json!({"payload": 1}),
+        ("POST", "{name}") => json!({"payload": 1}),
+        (_, "wait") => json!({"worker": "host", "queues": ["a-1"]}),
         (_, "leases") => json!({"worker": "host"}),
         (_, "settle") => json!({"release": [{"lease_id": lease}]}),
         (_, "fail") => json!({"error": "e"}),
@@ -111,7 +113,7 @@ async fn table(api: &Api, services: &[&str], others: &[&str], mut names: Value) 
     let common = json!({
         "election": "a-1", "fanout": "a-1", "name": "a-1", "id": "host", "candidate": "host", "to": "other", "cron": "@daily",
         "ttl_ms": 600_000, "lease_ms": 600_000, "token": 1, "sessions": names["session"],
-        "pipeline": "a-1", "run": "r10000000000000001",
+        "pipeline": "a-1", "run": "r10000000000000001", "queues": "a-1",
     });
     names
         .as_object_mut()

@@ -93,7 +93,7 @@ impl<M: StateMachine> Group<M> {
         for event in &events {
             self.handle_event(event);
         }
-        self.wake_watches(now);
+        self.wake_watches(now, &events);
         if !events.is_empty() {
             self.out.push(Output::Events(events));
         }

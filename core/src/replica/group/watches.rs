@@ -15,11 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// commands.
 const WATCHES_MAX: usize = 16_384;
 
+/// The limit on the keys of all waiting queries, in addition to the first of each. With their names, they take about 50 MiB.
+const FURTHER_KEYS_MAX: usize = 500_000;
+
 /// The waiting queries of a leader.
 #[derive(Debug)]
 pub(super) struct Watches<Q> {
-    /// Each query with its key and the end of its wait.
-    queries: BTreeMap<RequestId, (Q, u64, MonoInstant)>,
+    /// Each query with its keys and the end of its wait.
+    queries: BTreeMap<RequestId, (Q, Vec<u64>, MonoInstant)>,
     keys: BTreeSet<(u64, RequestId)>,
     deadlines: BTreeSet<(MonoInstant, RequestId)>,
 }
@@ -35,10 +38,18 @@ impl<Q> Default for Watches<Q> {
 }
 
 impl<Q> Watches<Q> {
+    /// Whether another query with this number of keys may wait.
+    fn has_room(&self, keys: usize) -> bool {
+        let queries = self.queries.len() + 1;
+        queries <= WATCHES_MAX && self.keys.len() + keys <= queries + FURTHER_KEYS_MAX
+    }
+
     /// Removes a query, and returns it with the end of its wait.
     pub(super) fn take(&mut self, id: RequestId) -> Option<(Q, MonoInstant)> {
-        let (query, key, until) = self.queries.remove(&id)?;
-        self.keys.remove(&(key, id));
+        let (query, keys, until) = self.queries.remove(&id)?;
+        for key in keys {
+            self.keys.remove(&(key, id));
+        }
         self.deadlines.remove(&(until, id));
         Some((query, until))
     }
@@ -68,19 +79,20 @@ impl<M: StateMachine> Group<M> {
         }
         let machine = &self.state.machine;
         let until = until.filter(|until| *until > now.mono);
-        let wait = until.and_then(|until| Some((machine.watch_key(&query)?, until)));
+        let wait = until.map(|until| (machine.watch_keys(&query), until));
+        let wait = wait.filter(|(keys, _)| !keys.is_empty());
         let result = match (&self.leader_term, wait) {
             (None, _) => Err(self.no_quorum()),
             (Some(term), None) => {
                 let (time, level) = (self.log_time(now), self.state.level);
                 machine.query(&term.leader_state, time, level, query)
             }
-            _ if self.watches.queries.len() >= WATCHES_MAX => {
+            (_, Some((keys, _))) if !self.watches.has_room(keys.len()) => {
                 Err(busy("too many callers are waiting for changes"))
             }
-            (_, Some((key, until))) => {
-                self.watches.queries.insert(id, (query, key, until));
-                self.watches.keys.insert((key, id));
+            (_, Some((keys, until))) => {
+                self.watches.keys.extend(keys.iter().map(|key| (*key, id)));
+                self.watches.queries.insert(id, (query, keys, until));
                 self.watches.deadlines.insert((until, id));
                 return;
             }
@@ -92,16 +104,27 @@ impl<M: StateMachine> Group<M> {
     }
 
     /// Serves the queries whose objects the last entry has changed.
-    pub(super) fn wake_watches(&mut self, now: ClockReading) {
+    pub(super) fn wake_watches(&mut self, now: ClockReading, events: &[M::Event]) {
         if self.watches.queries.is_empty() {
             return;
         }
         let keys = &self.watches.keys;
         let of = |key| keys.range((key, RequestId(0))..=(key, RequestId(u64::MAX)));
-        let changed = self.state.machine.changed_keys();
+        let machine = &self.state.machine;
+        let changed = machine.changed_keys();
         let watched: BTreeSet<u64> = changed.filter(|key| of(*key).next().is_some()).collect();
-        let woken: Vec<_> = watched.into_iter().flat_map(of).copied().collect();
-        for (_, id) in woken {
+        let mut woken = Vec::from_iter(watched.into_iter().flat_map(of).map(|(_, id)| *id));
+        let signaled = events
+            .iter()
+            .filter_map(|it| Some((M::signaled_key(it)?, it)));
+        for (key, event) in BTreeMap::from_iter(signaled) {
+            let may_end =
+                |id: &RequestId| machine.may_end_watch(&self.watches.queries[id].0, event);
+            woken.extend(of(key).map(|(_, id)| *id).filter(may_end));
+        }
+        let mut seen = BTreeSet::new();
+        woken.retain(|id| seen.insert(*id));
+        for id in woken {
             self.resume_watch(now, id);
         }
     }

@@ -257,7 +257,9 @@ impl QueueService for Backend {
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
         let until = Instant::now() + query.wait();
-        while Instant::now() < until && self.0.lock().unwrap().machine.watch_key(&query).is_some() {
+        while Instant::now() < until
+            && !self.0.lock().unwrap().machine.watch_keys(&query).is_empty()
+        {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         let mut inner = self.0.lock().unwrap();

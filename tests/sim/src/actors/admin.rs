@@ -145,6 +145,7 @@ impl Expected {
                 lease_ms: None,
                 heartbeat: 0,
                 provides: Default::default(),
+                temporary_ms: None,
             }),
         }
     }

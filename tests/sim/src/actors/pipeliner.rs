@@ -270,6 +270,7 @@ impl Pipeliner {
             lease_ms: Some(LEASE_MS),
             heartbeat: 0,
             provides: Default::default(),
+            temporary_ms: None,
         };
         self.execute(Pending::Lease, Command::lease(request), effects);
     }

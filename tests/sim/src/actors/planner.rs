@@ -273,6 +273,7 @@ impl Planner {
             lease_ms: Some(LEASE_MS),
             heartbeat: 0,
             provides: Default::default(),
+            temporary_ms: None,
         }
     }
 

@@ -164,6 +164,7 @@ impl Tenant {
                     lease_ms: Some(LEASE_MS),
                     heartbeat: 0,
                     provides: Resources::new().quantity("gpu", 1),
+                    temporary_ms: None,
                 })
             }
         };

@@ -363,6 +363,7 @@ impl Worker {
             lease_ms: Some(LEASE_MS),
             heartbeat: self.heartbeats,
             provides: Default::default(),
+            temporary_ms: None,
         };
         effects.calls.push((
             number,

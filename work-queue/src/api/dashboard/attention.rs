@@ -50,9 +50,11 @@ pub(super) async fn load(visit: &Visitor, first: (&[QueueView], bool)) -> Result
     Ok(held.map(held_run).chain(dead_jobs(&dead)).collect())
 }
 
-/// Counts the dead jobs, except those that have moved to a dead-letter queue.
+/// Counts the dead jobs, except those of temporary queues and those that have moved to a dead-letter queue.
 fn dead_in(queues: &[QueueView]) -> Dead {
-    let queues = queues.iter().filter(|queue| queue.held_dead > 0);
+    let queues = queues
+        .iter()
+        .filter(|queue| queue.held_dead > 0 && queue.temporary_ms.is_none());
     queues.map(|it| (it.name.clone(), it.held_dead)).collect()
 }
 

@@ -71,7 +71,7 @@ impl Queues {
 fn lease_request(message: pb::LeaseRequest) -> Result<(LeaseRequest, u64), Error> {
     let wait_ms = message.wait_ms;
     let request = LeaseRequest::from_pb(message)?;
-    let max = request.max.max(1);
+    let max = request.max.max(request.temporary_ms.is_none().into());
     Ok((LeaseRequest { max, ..request }, wait_ms))
 }
 

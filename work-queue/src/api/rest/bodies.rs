@@ -188,8 +188,12 @@ bodies! {
         #[schema(min_length = 1, max_length = 1024)] worker: String,
         /// Session of the worker, as returned by an earlier request. If absent, a new one is opened.
         session: Option<SessionId>,
-        /// Maximum number of leases, from 1 to 1000. Default 1.
-        #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1, maximum = 1000)] max: Option<u32>,
+        /// Maximum number of leases, from 1 to 1000. Default 1. With `temporary_ms`, 0 only creates or renews the queue.
+        #[serde(default, deserialize_with = "integer")] #[schema(minimum = 0, maximum = 1000)] max: Option<u32>,
+        /// Creates the queue as a temporary one, or renews it. It is removed with its jobs after this time without a request for
+        /// work. Needs machine level 3.
+        #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1, maximum = 86_400_000)]
+        temporary_ms: Option<u64>,
         /// Duration of each lease. Defaults to the queue's setting.
         #[serde(default, deserialize_with = "integer")] #[schema(minimum = 500, maximum = 86_400_000)]
         lease_ms: Option<u64>,
@@ -203,6 +207,20 @@ bodies! {
         #[serde(default)] fail: Vec<Fail>,
         /// Leases to release before the request for work.
         #[serde(default)] release: Vec<Release>,
+    }
+
+    /// Several queues, and the worker that would request their jobs.
+    WaitForWork {
+        /// The queues need not exist.
+        #[schema(min_items = 1, max_items = 1000)] queues: Vec<Name>,
+        /// Name of the worker.
+        #[schema(min_length = 1, max_length = 1024)] worker: String,
+        /// Session of the worker. It is ignored if it has expired.
+        session: Option<SessionId>,
+        /// All resources of the worker, including those that its jobs use.
+        #[serde(default)] provides: ResourcesIn,
+        /// How long to wait if there is no work, up to 60000. Default 0.
+        #[serde(default, deserialize_with = "integer")] #[schema(maximum = 60_000)] wait_ms: u64,
     }
 
     /// Settlements of several leases.

@@ -57,6 +57,8 @@ shows! {
         paused: bool,
         /// Whether the queue rejects new jobs until it is empty.
         draining: bool,
+        /// Only for a temporary queue: the time without a request for work after which it is removed.
+        #[serde(skip_serializing_if = "Option::is_none")] temporary_ms: Option<u64>,
         #[serde(flatten)] settings: Settings,
         counts: Counts,
         /// Dead jobs that count towards `max_jobs`. `counts.dead` also includes those that have moved to another queue.
@@ -407,6 +409,12 @@ shows! {
     pub(super) Emitted of u64: |items| {
         /// The number of items that the attempts of the job have emitted.
         emitted: u64 = items,
+    }
+
+    /// The queues in which the worker would get a job.
+    pub(super) ReadyQueues of Vec<Name>: |names| {
+        /// In the order of the request. Empty if there was no work in time.
+        queues: Vec<Name> = names,
     }
 
     /// Number of affected jobs.

@@ -95,6 +95,7 @@ impl Call {
             lease_ms: body.lease_ms,
             heartbeat: 0,
             provides: body.provides.into(),
+            temporary_ms: body.temporary_ms,
         };
         let settlements = settlements(body.complete, body.fail, body.release)?;
         let (settled, leased) = self

@@ -4,7 +4,7 @@ use super::bodies::*;
 use super::call::{JsonResponse, Received};
 use super::json::{
     Batch, BatchResult, BlobStatus, CancelledJobs, Count, Emitted, Enqueued, Job, Kept, Page,
-    Pipeline, Queue, Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
+    Pipeline, Queue, ReadyQueues, Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
 };
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
@@ -12,7 +12,7 @@ use crate::api::Api;
 use crate::blobs::remote::{NewUpload, UploadTarget};
 use crate::check::{range, within};
 use crate::json::data::read_bytes;
-use crate::json::job::Enqueue;
+use crate::json::job::{Enqueue, JobIn};
 use crate::machine::{
     Answer, BatchId, BlobSettings, BlobUsage, Command, JobId, LeaseId, PipelineSpec, Query,
     Renewal, Reply, RunId, Settings, limits,
@@ -129,6 +129,11 @@ routes! {
             let JsonResponse(_, enqueued) = call.reply(command, Reply::enqueued).await?;
             Ok(JsonResponse(StatusCode::CREATED, enqueued))
         };
+        /// Adds a copy of a job to each temporary queue that is called `name` or `name.SUFFIX`, where SUFFIX has no dot.
+        ///
+        /// Skips full queues, and creates none. The job has no `batch`, `dedupe_key` or `depends_on`. Needs machine level 3.
+        post "/v1/broadcasts/{name}" broadcast (name: Name) {body: Json<JobIn>} -> 200 Count: |call|
+            call.reply(Command::Broadcast { name, job: body.into_job()? }, Reply::count).await;
         /// Lists the jobs of a queue in the order of their IDs.
         get "/v1/queues/{queue}/jobs" list_jobs (queue: Name) [query: JobsQuery] -> 200 Page<Job>: |call|
             call.show(query.query(queue)?, Answer::jobs).await;
@@ -152,6 +157,12 @@ routes! {
         /// session. The wait counts toward `deadline_ms`, so after a long wait, send a heartbeat before you start the job.
         post "/v1/queues/{queue}/leases" lease (queue: Name) {body: Json<LeaseIn>} -> 200 Leased: |call|
             call.lease(queue, body).await;
+        /// Waits until the worker would get a job in one of several queues. Changes nothing. Needs machine level 3.
+        post "/v1/leases/wait" wait_for_work {body: Json<WaitForWork>} -> 200 ReadyQueues: |call| {
+            let WaitForWork { queues, worker, session, provides, wait_ms } = body;
+            let query = Query::WaitForWork { queues, worker: worker.into(), session, provides: provides.into(), wait_ms };
+            call.show(query, Answer::ready_queues).await
+        };
         /// Settles several leases independently.
         post "/v1/leases/settle" settle {body: Json<SettleMany>} -> 200 SettledMany: |call| call.settle_many(body).await;
         /// Completes the job. Repeating the same request returns the same response. A different settlement fails with

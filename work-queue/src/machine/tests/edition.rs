@@ -143,6 +143,9 @@ fn each_new_command_and_field_needs_machine_level_3() {
             pipeline: name(PIPELINE),
         },
         Command::EvictCache { max: 1 },
+        temporary::declare("t", 1),
+        temporary::broadcast("t", job("a")),
+        Command::ExpireQueues { queues: Vec::new() },
     ] {
         assert_eq!(QueueStateMachine::command_level(&command), 3, "{command:?}");
         assert_eq!(

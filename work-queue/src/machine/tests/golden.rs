@@ -616,6 +616,32 @@ fn the_additions_of_level_3_keep_their_encoding() {
         hex(&mut out, "query", &quorate_core::codec::encode(&query));
         line(&mut out, "answer", &rig.ask(query).unwrap());
     }
+    let request = LeaseRequest {
+        queue: name("t.1"),
+        worker: text("t"),
+        temporary_ms: Some(300),
+        ..request(None, 1)
+    };
+    for (title, command) in [
+        ("command lease", Command::lease(request)),
+        ("command broadcast", temporary::broadcast("t", job("a"))),
+        (
+            "command expire_queues",
+            Command::ExpireQueues {
+                queues: vec![(300, 2)],
+            },
+        ),
+    ] {
+        line(&mut out, title, &command);
+        rig.run(command).unwrap();
+    }
+    for query in [
+        readiness::wait_for(&["t.1"]),
+        Query::Queue { queue: name("t.1") },
+    ] {
+        hex(&mut out, "query", &quorate_core::codec::encode(&query));
+        line(&mut out, "answer", &rig.ask(query).unwrap());
+    }
     compare("golden_level_3.txt", out, rig);
 }
 

@@ -18,6 +18,7 @@ mod leases;
 mod model;
 mod origin;
 mod pipelines;
+mod readiness;
 mod restore;
 mod rules;
 mod schedules;
@@ -25,6 +26,7 @@ mod schedules;
 mod seeds;
 mod sharing;
 mod snapshots;
+mod temporary;
 mod timeouts;
 
 use super::*;
@@ -233,6 +235,7 @@ pub(super) fn request(session: Option<SessionId>, max: u32) -> LeaseRequest {
         lease_ms: None,
         heartbeat: 0,
         provides: Default::default(),
+        temporary_ms: None,
     }
 }
 

@@ -36,6 +36,8 @@ pub struct LeaseRequest {
     pub heartbeat: u64,
     /// All resources of the worker, including those that its jobs use.
     pub provides: Resources,
+    /// Creates the queue as a temporary one, or renews it. It is removed after this time without a request for work.
+    pub temporary_ms: Option<u64>,
 }
 
 /// The outcome of a completed job.
@@ -318,6 +320,11 @@ pub enum Command {
     CleanPipeline { pipeline: Name },
     /// Sent by the leader when memory runs low: removes up to `max` cached results, beginning with those that expire first.
     EvictCache { max: u64 },
+    /// Adds a copy of a job to each temporary queue that is called `name` or `name.SUFFIX` and has room for it.
+    Broadcast { name: Name, job: NewJob },
+    /// Sent by the leader: removes the temporary queues with these numbers. Each is listed with the number of its uses at that time,
+    /// so that a queue that was used since then stays.
+    ExpireQueues { queues: Vec<(u32, u64)> },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -342,6 +349,7 @@ impl Command {
                 join: Some(join), ..
             } => std::slice::from_ref(&join.1),
             Self::PutSchedule { schedule, .. } => std::slice::from_ref(&schedule.job),
+            Self::Broadcast { job, .. } => std::slice::from_ref(job),
             _ => &[],
         }
     }
@@ -354,6 +362,7 @@ impl Command {
                 join: Some(join), ..
             } => std::slice::from_mut(&mut join.1),
             Self::PutSchedule { schedule, .. } => std::slice::from_mut(&mut schedule.job),
+            Self::Broadcast { job, .. } => std::slice::from_mut(job),
             _ => &mut [],
         }
     }
@@ -394,7 +403,10 @@ impl Command {
     /// Returns the effect of the command on the size of the state.
     pub(crate) fn growth(&self) -> Growth {
         match self {
-            Self::Enqueue { .. } | Self::CreateBatch { .. } | Self::Tick { .. } => Growth::Adds,
+            Self::Enqueue { .. }
+            | Self::Broadcast { .. }
+            | Self::CreateBatch { .. }
+            | Self::Tick { .. } => Growth::Adds,
             Self::Redrive { redrive, .. } if redrive.to.is_some() && !redrive.dry_run => {
                 Growth::Adds
             }
@@ -409,6 +421,10 @@ impl Command {
             | Self::Checkpoint { .. }
             | Self::QuarantineWorker { .. }
             | Self::OpenSession { .. } => Growth::Continues,
+            // A temporary queue that is in use must not expire because new work is rejected.
+            Self::Settle { then: Some(it), .. } if it.max == 0 && it.temporary_ms.is_some() => {
+                Growth::Completes
+            }
             Self::Settle { settle, .. } if settle.is_empty() => Growth::Continues,
             Self::CollectBlobs { names, .. } if !names.is_empty() => Growth::Continues,
             Self::Settle { .. } => Growth::Completes,
@@ -427,6 +443,7 @@ impl Command {
             | Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
+            | Self::ExpireQueues { .. }
             | Self::Drain { .. }
             | Self::DeleteSchedule { .. }
             | Self::DeletePipeline { .. }
@@ -446,9 +463,9 @@ impl Command {
     /// Returns the role that the command needs, and the main object for which it needs that role.
     pub fn target(&self) -> (Role, Target<'_>) {
         match self {
-            Self::Enqueue { queue, .. } | Self::CreateBatch { queue, .. } => {
-                (Role::Producer, Target::Queue(queue))
-            }
+            Self::Enqueue { queue, .. }
+            | Self::Broadcast { name: queue, .. }
+            | Self::CreateBatch { queue, .. } => (Role::Producer, Target::Queue(queue)),
             Self::CancelJob { job } | Self::RetryJob { job } | Self::SkipChild { job } => {
                 (Role::Producer, Target::Id(ObjectId::Job(*job)))
             }
@@ -497,6 +514,7 @@ impl Command {
             Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
+            | Self::ExpireQueues { .. }
             | Self::Evict { .. }
             | Self::EvictCache { .. }
             | Self::Tick { .. } => (Role::Admin, Target::Cluster),
@@ -534,6 +552,7 @@ impl Command {
             // The state machine only compares the session of these with that of the lease.
             Self::Extend { .. } | Self::Checkpoint { .. } | Self::Emit { .. } => Vec::new(),
             Self::Enqueue { .. }
+            | Self::Broadcast { .. }
             | Self::CancelJob { .. }
             | Self::ConfigureBlobs { .. }
             | Self::CollectBlobs { .. }
@@ -558,6 +577,7 @@ impl Command {
             | Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
+            | Self::ExpireQueues { .. }
             | Self::Evict { .. }
             | Self::CleanPipeline { .. }
             | Self::EvictCache { .. }

@@ -18,6 +18,8 @@ pub enum Event {
     Session(SessionId),
     /// The leader must compute the next tick of the schedule.
     Schedule(Name),
+    /// The temporary queue with this number was used or deleted.
+    Temporary(u32),
 }
 
 /// How long a session without leases may send no heartbeat before it is forgotten.

@@ -27,6 +27,12 @@ impl Command {
             Self::StartRun { run, .. } if run.again || run.from.is_some() => {
                 Some("repeating a completed run")
             }
+            Self::Broadcast { .. } => Some("a broadcast"),
+            Self::ExpireQueues { .. } => Some("temporary_ms"),
+            Self::Settle {
+                then: Some(request),
+                ..
+            } if request.temporary_ms.is_some() => Some("temporary_ms"),
             Self::Settle { settle, .. } => settle.iter().find_map(|it| match &it.settlement {
                 Settlement::Complete(done) => done.cache.as_ref().map(|_| "the cache"),
                 _ => None,

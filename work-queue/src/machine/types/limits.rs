@@ -5,6 +5,8 @@
 pub(crate) const DISK_LEVEL: u16 = 2;
 /// The machine level that adds edition 2 of pipelines, with their cache.
 pub(crate) const CACHE_LEVEL: u16 = 3;
+/// The machine level that adds temporary queues, broadcasts, and the wait for several queues.
+pub(crate) const TEMPORARY_LEVEL: u16 = 3;
 
 /// Maximum size of a payload, a result or a checkpoint from machine level 2 on. A job of this size fits into a log entry with all
 /// its options. Larger data belongs in a blob.
@@ -45,8 +47,14 @@ pub const PROGRESS_MESSAGE_BYTES_MAX: usize = 256;
 pub const ATTEMPTS_KEPT_MAX: usize = 20;
 /// Maximum number of jobs in a batch.
 pub const BATCH_JOBS_MAX: u32 = 1_000_000;
-/// Maximum number of queues in one group of replicas.
+/// Maximum number of queues in one group of replicas. Temporary queues count separately, with the same limit.
 pub const QUEUES_MAX: usize = 10_000;
+/// Maximum time for which a temporary queue outlives its last use.
+pub const TEMPORARY_MS_MAX: u64 = 86_400_000;
+/// Maximum size of all copies of a broadcast. The leader checks its memory and disk only before it logs the request.
+pub const BROADCAST_BYTES_MAX: u64 = 64 << 20;
+/// Maximum number of queues in one wait for work. The leader examines all of them when one changes.
+pub const QUEUES_PER_WAIT_MAX: usize = 1_000;
 /// Maximum number of worker sessions in one group of replicas.
 pub const SESSIONS_MAX: usize = 100_000;
 /// Minimum and maximum duration of a lease.

@@ -3,8 +3,9 @@
 use super::blobs::BlobStoreView;
 use super::cache::{CacheKey, CacheLookup};
 use super::history::{QueueEvent, Subject};
-use super::ids::{BatchId, JobId, ObjectId, Position, RunId};
+use super::ids::{BatchId, JobId, ObjectId, Position, RunId, SessionId};
 use super::pipeline::PipelineView;
+use super::resources::Resources;
 use super::run::{ItemPosition, ItemView, RunView};
 use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, Counts, JobView, QueueView, State};
@@ -110,6 +111,14 @@ pub enum Query {
         queue: Name,
         key: CacheKey,
     },
+    /// Those of these queues in which a request of this worker would get a job. The query waits up to `wait_ms` until there is one.
+    WaitForWork {
+        queues: Vec<Name>,
+        worker: Arc<str>,
+        session: Option<SessionId>,
+        provides: Resources,
+        wait_ms: u64,
+    },
 }
 
 impl Query {
@@ -128,6 +137,7 @@ impl Query {
         std::time::Duration::from_millis(match self {
             Self::WaitJob { wait_ms, .. }
             | Self::WaitBatch { wait_ms, .. }
+            | Self::WaitForWork { wait_ms, .. }
             | Self::Run { wait_ms, .. }
             | Self::Events { wait_ms, .. } => *wait_ms,
             _ => 0,
@@ -156,6 +166,7 @@ impl Query {
     pub fn at_once(mut self) -> Self {
         if let Self::WaitJob { wait_ms, .. }
         | Self::WaitBatch { wait_ms, .. }
+        | Self::WaitForWork { wait_ms, .. }
         | Self::Run { wait_ms, .. }
         | Self::Events { wait_ms, .. } = &mut self
         {
@@ -210,4 +221,6 @@ pub enum Answer {
     BlobStore(Box<BlobStoreView>),
     /// What the cache has for a key.
     CacheEntry(Box<CacheLookup>),
+    /// The queues that have work, in the order of the query.
+    ReadyQueues(Vec<Name>),
 }

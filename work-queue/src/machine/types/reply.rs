@@ -143,6 +143,7 @@ contents! {
         items: (Vec<ItemView>, Option<ItemPosition>) = Self::Items(items, next) => (items, next);
         blob_store: BlobStoreView = Self::BlobStore(view) => *view;
         cache_entry: CacheLookup = Self::CacheEntry(found) => *found;
+        ready_queues: Vec<Name> = Self::ReadyQueues(queues) => queues;
         owners: Vec<Option<Arc<str>>> = Self::Owners(owners) => owners;
     }
 }

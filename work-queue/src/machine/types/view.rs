@@ -335,6 +335,8 @@ pub struct QueueView {
     pub draining: bool,
     /// The number of dead jobs that count towards `max_jobs`. `counts.dead` also includes those that have moved to another queue.
     pub held_dead: u64,
+    /// For a temporary queue: the time without a request for work after which it is removed.
+    pub temporary_ms: Option<u64>,
 }
 
 /// State of a batch.

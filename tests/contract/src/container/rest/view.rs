@@ -70,6 +70,7 @@ pub(super) struct QueueIn {
     pub(super) bytes: u64,
     pub(super) oldest_age_ms: u64,
     held_dead: u64,
+    temporary_ms: Option<u64>,
     waiting: Vec<WaitingIn>,
 }
 
@@ -108,6 +109,7 @@ impl From<QueueIn> for QueueView {
             waiting: waiting(queue.waiting),
             draining: queue.draining,
             held_dead: queue.held_dead,
+            temporary_ms: queue.temporary_ms,
         })
     }
 }

@@ -132,6 +132,7 @@ async fn lease(node: &Queue, queue: &str) -> Lease {
         lease_ms: Some(3_600_000),
         heartbeat: 0,
         provides: Default::default(),
+        temporary_ms: None,
     });
     let reply = node.service().execute(&caller(), command).await.unwrap();
     reply.leased().unwrap().1.pop().expect("a job is ready")

@@ -9,6 +9,7 @@ mod pipelines;
 mod rules;
 mod sharing;
 mod steps;
+mod temporary;
 mod values;
 
 use pair::Pair;
