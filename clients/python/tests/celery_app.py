@@ -62,6 +62,14 @@ def hold(task: "Task[Any, Any]", name: str) -> None:
         time.sleep(0.02)
 
 
+@shared_task(name="spin", bind=True, ignore_result=True)
+def spin(task: "Task[Any, Any]", name: str) -> None:
+    """Never ends, and never yields."""
+    record(task, name)
+    while True:
+        Path(name).exists()
+
+
 @shared_task(name="wait", bind=True, ignore_result=True)
 def wait(task: "Task[Any, Any]", name: str) -> None:
     """Is acknowledged early, and runs until the file `name` exists."""

@@ -253,11 +253,12 @@ class ResultTest(RemoteTest):
                 result, request = app.send_task("add"), celery.app.task.Context(reply_to=app.thread_oid)
                 app.backend.store_result(result.id, 3, "SUCCESS", request=request)
                 return result
-            kept = gevent.spawn(lambda: send().get() and send()).get()
+            # Celery names a queue after the address of its greenlet, so no later one may get that address.
+            kept = (first := gevent.spawn(lambda: send().get() and send())).get()
             for _ in range(3):
                 assert gevent.spawn(lambda: send().get()).get() == 3
             assert kept.get() == 3
-            del kept
+            del kept, first
             print("sent", send().get())
             while gc.collect() >= 0:
                 gevent.sleep(0.2)

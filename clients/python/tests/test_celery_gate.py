@@ -168,6 +168,15 @@ class ThreadsTest(PreforkTest):
 class GeventTest(PreforkTest):
     pool = "gevent"
 
+    def test_tasks_behind_one_that_does_not_yield_keep_their_leases(self) -> None:
+        self.connect(self.dev()[0])
+        for number in range(10):
+            self.send("spin", str(number))
+        self.worker("--concurrency 10")
+        until(self.runs)
+        self.latest.kill()
+        self.assertLessEqual(self.counts()["completed"], 2)
+
 
 class SoloTest(PreforkTest):
     pool = "solo"

@@ -186,6 +186,23 @@ class TransportTest(Test):
             until(lambda: f"job {job.id} is not recorded" in str(logs.output))
         self.assertEqual(simple.get(timeout=TIMEOUT).payload, 1)
 
+    def test_a_single_message_arrives_after_the_shared_session_has_expired(self) -> None:
+        server, _ = self.dev()
+        simple = self.connect(server).SimpleQueue("q")
+        simple.put(1)
+        simple.put(2)
+        session = simple.channel.inbox.find(simple.get_nowait().delivery_tag).source.holder._session
+        session.id = api(self.dev()[0], "POST", "/v1/queues/other/leases", {"worker": "w"})["session"]
+        self.assertEqual(simple.get_nowait().payload, 2)
+
+    def test_an_exclusive_queue_that_would_remain_is_refused_or_reported(self) -> None:
+        connection = self.connect(self.dev()[0])
+        with self.assertRaisesRegex(NotImplementedError, "outlasts its consumer"):
+            Consumer(connection, [Queue(str(uuid.uuid4()), exclusive=True)]).consume()
+        with self.assertLogs("quorate") as logs:
+            Consumer(connection, [Queue("mine", exclusive=True)]).consume()
+        self.assertIn("outlasts its consumer", str(logs.output))
+
     def test_a_consumer_reports_a_rejected_request(self) -> None:
         connection = self.connect(self.dev()[0], lease=0.1)
         with Consumer(connection, [Queue("q")]), self.assertRaisesRegex(quorate.Rejected, "lease"):

@@ -39,6 +39,7 @@ class Outcome(NamedTuple):
         return cls.of("fail", error=limited(f"the result cannot be stored: {reason}"), retry=False)
 
 
+COMPLETE = Outcome.of("complete")
 RELEASE = Outcome.of("release")
 
 

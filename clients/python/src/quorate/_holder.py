@@ -87,7 +87,7 @@ class Holder:
         self._outage, self._is_accepted = Outage(f"queue {options.queue}"), False
         self.process = os.getpid()
         self.error: BaseException | None = None
-        self._has_requested = threading.Event()
+        self.has_requested = threading.Event()
         self.stopping = threading.Event()
         self._stopped = threading.Event()
         # The lock of the slots protects the remaining fields.
@@ -112,7 +112,7 @@ class Holder:
 
     def wait_for_first_request(self) -> None:
         """Raises the error with which it is rejected, but does not wait for the end of an outage."""
-        self._has_requested.wait()
+        self.has_requested.wait()
         if self.error:
             raise self.error
 
@@ -146,7 +146,7 @@ class Holder:
         with self._slots.lock:
             self._grace_ends = min(self._grace_ends, now() + self._options.grace)
             self.stopping.set()
-            self._has_requested.set()
+            self.has_requested.set()
             self._expect_request(False)
             self._slots.changed.notify_all()
 
@@ -175,9 +175,9 @@ class Holder:
         if self.error:
             raise self.error
 
-    def end_grace(self) -> None:
+    def end_grace(self, moment: float = -math.inf) -> None:
         with self._slots.changed:
-            self._grace_ends = -math.inf
+            self._grace_ends = moment
             self._slots.changed.notify_all()
 
     def _cancel_all(self) -> None:
@@ -232,7 +232,7 @@ class Holder:
             if more is not None:
                 has_jobs, is_woken, self._is_accepted = more, False, True
                 self._outage.succeeded()
-                self._has_requested.set()
+                self.has_requested.set()
             # Each request to a temporary queue is a write.
             is_watched = self._options.temporary or self._session.lasting_queues > LONG_POLLS_MAX
             if not has_jobs and is_watched and self._session.watch.is_available:
@@ -247,7 +247,7 @@ class Holder:
         if isinstance(error, Rejected) and not self._is_accepted:
             raise error
         self._outage.failed(error)
-        self._has_requested.set()
+        self.has_requested.set()
         self.stopping.wait(RETRY_SECONDS)
 
     def _store_schedules(self) -> None:

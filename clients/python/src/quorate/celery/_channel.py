@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.transport import virtual
 
-from .._attempt import RELEASE, Attempt, Outcome, limited
+from .._attempt import COMPLETE, RELEASE, Attempt, Outcome, limited
 from .._client import log
 from .._time import now
 from . import _delayed
 from ._broadcasts import is_control
 from ._inbox import Inbox
-from ._mailbox import COMPLETE, Mailbox
+from ._mailbox import Mailbox
 from ._messages import receive
 from ._outbox import Outbox
 from ._routing import Routing
@@ -106,6 +106,7 @@ class Channel(Routing):
             exchanges = [binding.exchange for binding in self.state.queue_index.get(queue, ())]
             if all(is_control(it) or self._kind(it) != "direct" for it in exchanges):
                 return []
+        self._subscriptions.check_lasting(queue)
         return self._settings.sources(self._client, queue)
 
     def _open(self, attempt: Attempt, no_ack: bool) -> virtual.Message | None:

@@ -136,9 +136,9 @@ async def _revoke(transport: "Transport", ids: set[str]) -> None:
         if message["properties"].get("body_encoding") == "base64":
             message["body"] = virtual.Base64().decode(message["body"])
         try:
+            # In this order, a retry of the command finds the job until the copy exists.
+            send(client, settings, message, f"queues/{job['queue']}/jobs", {"dedupe_key": f"revoked-{job['id']}"})
             await client.change("POST", f"jobs/{job['id']}/cancel")
-            if (await client.get(f"jobs/{job['id']}"))["state"] == "cancelled":
-                send(client, settings, message, f"queues/{job['queue']}/jobs", {"dedupe_key": f"revoked-{job['id']}"})
         except Rejected as error:
             log.warning("only running workers know that task %s is revoked: %s", message["headers"]["id"], error)
 

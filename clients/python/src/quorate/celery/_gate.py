@@ -9,21 +9,23 @@ completion of a job, so one worker starts it. A task with `acks_late` only needs
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from celery.worker import state
 
-from .._attempt import RELEASE, Outcome
+from .._attempt import COMPLETE, RELEASE, Outcome
 from .._client import log, new_key, segment
-from .._errors import QuorateError
+from .._errors import NotFound, QuorateError, Rejected
 from .._exceptions import stopped
 from .._io import run as run_blocking
 from .._time import now
 from ._inbox import Delivery, Inbox
 from ._pool import Pool, Run
 
-COMPLETE = Outcome.of("complete")
+# The time over which the starts of a green pool are counted.
+RECENT_SECONDS = 0.5
 
 
 def is_cold() -> bool:
@@ -45,7 +47,9 @@ class Claim(Run):
     def enqueue_again(self) -> None:
         options, attempt = self.delivery.source.options, self.delivery.attempt
         call = options.client.call
-        old = run_blocking(call("GET", f"jobs/{attempt.job_id}")).body | dict(attempt.grant)
+        old = dict(attempt.grant)
+        with suppress(NotFound):
+            old = run_blocking(call("GET", f"jobs/{attempt.job_id}")).body | old
         fields = "payload", "payload_base64", "inputs", "labels", "priority", "max_attempts"
         job = {field: old[field] for field in fields if field in old}
         run_blocking(call("POST", f"queues/{segment(options.queue)}/jobs", job, key=new_key()))
@@ -70,6 +74,7 @@ class Gate:
         self._waiting: deque[Any] = deque()
         self._undecided: set[Claim] = set()
         self._admitted: deque[Run] = deque()
+        self._starts: deque[float] = deque()
         self._acknowledgments: deque[Callable[[], object]] = deque()
 
     def open(self, inbox: Inbox) -> None:
@@ -141,13 +146,14 @@ class Gate:
             self._admitted.clear()
         for claim in undecided:
             claim.report_loss("the cluster has not confirmed its acknowledgment before the shutdown")
-        try:
-            while admitted:
+        while admitted:
+            try:
                 admitted[0].enqueue_again()
                 del admitted[0]
-        except QuorateError as error:
-            for claim in admitted:
-                claim.report_loss(f"the shutdown cannot enqueue it again ({error})")
+            except QuorateError as error:
+                # The shutdown waits for an outage only once.
+                for _ in range(1 if isinstance(error, Rejected) else len(admitted)):
+                    admitted.pop(0).report_loss(f"the shutdown cannot enqueue it again ({error})")
 
     def _request_turn(self) -> None:
         """Each `wake` is a system call, and one serves all changes until the next turn."""
@@ -162,6 +168,8 @@ class Gate:
         with self._lock:
             self.send_acknowledgments()
             while self._waiting and len(self.pool.runs) < self.pool.size and not (is_warm() or is_cold()):
+                if self._is_ahead() and not self._waiting[0].task.acks_late:
+                    break
                 self._admit(self._waiting.popleft())
             self._limit_prefetch()
         while self._admitted and not is_cold():
@@ -170,6 +178,18 @@ class Gate:
             except IndexError:
                 return
             self.pool.execute(run)
+            if self.pool.is_green:
+                self._starts.append(now())
+                self.wake()
+
+    def _is_ahead(self) -> bool:
+        """A greenlet that does not yield keeps the others from starting, and a kill would lose their claims.
+
+        So a green pool gets several claims at once only while it starts tasks quickly.
+        """
+        while self._starts and self._starts[0] < now() - RECENT_SECONDS:
+            self._starts.popleft()
+        return self.pool.is_green and len(self._undecided) + len(self._admitted) > len(self._starts) // 2
 
     def _admit(self, request: Any) -> None:
         # A message of a temporary queue, or of one with `no_ack`, has no lease.

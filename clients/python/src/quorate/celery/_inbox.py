@@ -50,15 +50,13 @@ class Delivery(NamedTuple):
 
 
 class _OneRequest(Slots):
-    """Lets a holder request one job, once."""
+    """Lets a holder request one job, once. A request with an expired session does not count."""
 
     def __init__(self) -> None:
         super().__init__(1)
-        self._has_requested = False
 
     def wait(self, holder: object, must_stop: Callable[[], bool]) -> int:
-        is_first, self._has_requested = not self._has_requested, True
-        return int(is_first)
+        return int(isinstance(holder, Holder) and not holder.has_requested.is_set())
 
 
 class Inbox:
@@ -194,8 +192,14 @@ class Inbox:
         with self._slots.lock:
             sources, self._cancelled = self._cancelled, []
             self._retired = [it for it in self._retired if not it.ended.is_set()] + sources
+        end = now() + FLUSH_SECONDS
         for source in sources:
-            source.holder.spawn(source.end)
+            try:
+                source.holder.spawn(source.end)
+            except RuntimeError:
+                # Python 3.12 starts no thread in an exit handler.
+                source.holder.end_grace(end)
+                source.end()
 
     def _accept(self, delivery: Delivery) -> bool:
         if reason := delivery.attempt.lease.reason():

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from .. import _settings
-from .._attempt import Attempt, Outcome
+from .._attempt import COMPLETE, Attempt, Outcome
 from .._client import Client, log
 from .._errors import NotFound, QuorateError
 from .._holder import Holder, Options
@@ -30,7 +30,6 @@ from ._options import Settings
 if TYPE_CHECKING:
     from ._transport import Transport
 
-COMPLETE = Outcome.of("complete")
 # Further messages wait in the cluster.
 MESSAGES_MAX = 250
 # A message whose response is lost arrives after this time.

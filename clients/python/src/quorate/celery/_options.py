@@ -64,7 +64,9 @@ def _attempts(value: object) -> int | None:
 
 def _switch(options: Mapping[str, object], key: str) -> bool | None:
     """The text "false" from the environment must not count as true."""
-    if (value := options.get(key)) not in (None, True, False):
+    if isinstance(value := options.get(key), str) and value.lower() in ("", "1", "true", "yes", "on"):
+        return bool(value)
+    if value not in (None, True, False):
         raise _invalid(key, value, "True or False")
     return None if value is None else bool(value)
 

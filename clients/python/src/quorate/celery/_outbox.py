@@ -13,6 +13,7 @@ from .._attempt import RETRY_SECONDS
 from .._client import Client, log
 from .._errors import QuorateError, Rejected
 from .._time import now
+from .._watch import REJECTED_SECONDS
 from ._broadcasts import Unsupported, broadcast, do_without
 from ._bundles import bundled
 from ._options import Settings
@@ -23,8 +24,6 @@ MESSAGES_MAX, AGE_SECONDS_MAX = 10_000, 30.0
 BUNDLE_MESSAGES_MAX, BUNDLE_BYTES_MAX = 200, 64 * 1024
 # While nobody listens, the time between two heartbeats, and between two bundles of other events.
 QUIET_HEARTBEAT_SECONDS, QUIET_SECONDS = 15.0, 0.5
-# The time after which a cluster that has rejected an address may have been updated.
-REJECTED_SECONDS = 60.0
 # The longest wait of a connection that closes.
 FLUSH_SECONDS = 3.0
 

@@ -20,6 +20,7 @@ class Pool:
 
     def __init__(self, pool: Any, on_free: Callable[[], None]) -> None:
         self._pool, self.on_free = pool, on_free
+        self.is_green = bool(pool.is_green)
         # The jobs that prefork has not written to a process. A stopped pool no longer refers to them.
         self._unwritten = getattr(pool._pool, "outbound_buffer", [])
         # Only the pool refers to a run that has started, so the slot is also free if it calls no callback.
@@ -30,7 +31,7 @@ class Pool:
     @property
     def size(self) -> int:
         # In older versions of Celery, `num_processes` of gevent is the number of running tasks.
-        size = getattr(self._pool._pool, "size", None) if self._pool.is_green else None
+        size = getattr(self._pool._pool, "size", None) if self.is_green else None
         return int(size or self._pool.num_processes)
 
     @property

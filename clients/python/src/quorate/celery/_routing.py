@@ -7,6 +7,8 @@ from kombu.exceptions import OperationalError
 
 from .._client import log
 from .._errors import OverQuota, Rejected
+from .._time import now
+from .._watch import REJECTED_SECONDS
 from . import _delayed
 from ._broadcasts import Unsupported, address_of, broadcast, do_without, is_control, is_reply
 from ._jobs import is_task
@@ -26,6 +28,7 @@ class Routing(Topology):
         super().__init__(connection, **kwargs)
         # The exchanges whose queues of tasks are bound, and whether each is that of the events.
         self._has_events: dict[str, bool] = {}
+        self._rejected_until: dict[str, float] = {}
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **kwargs: Any) -> None:
         exchange, routing_key, properties = exchange or "", routing_key or "", message["properties"]
@@ -64,15 +67,21 @@ class Routing(Topology):
                     return
             raise _unroutable(exchange, routing_key)
         elif kind != "direct" and not needs_queue:
-            try:
-                self._broadcast(message)
-            except Unsupported as error:
-                do_without(error)
+            self._offer(message, exchange)
         elif not queues and exchange not in _reported:
             _reported.add(exchange)
             log.warning("a message is discarded: %s", _unroutable(exchange, routing_key))
         for queue in lasting:
             self._enqueue(message, queue)
+
+    def _offer(self, message: Any, exchange: str) -> None:
+        """Sends to the subscriptions that other processes may have. Each denied request is in the audit log."""
+        try:
+            if now() >= self._rejected_until.get(exchange, 0):
+                self._broadcast(message)
+        except Unsupported as error:
+            self._rejected_until[exchange] = now() + REJECTED_SECONDS
+            do_without(error)
 
     def _bind_task_queues(self, name: str) -> None:
         """A producer declares at most one queue, and relies on the bindings that workers make from the same settings."""

@@ -8,6 +8,7 @@ import re
 from typing import TYPE_CHECKING
 from weakref import WeakSet, WeakValueDictionary
 
+from .._client import log
 from .._errors import OverQuota
 from ._broadcasts import EVENTS, Unsupported, address_of, do_without, is_control, is_reply
 from ._mailbox import Mailbox
@@ -18,8 +19,9 @@ if TYPE_CHECKING:
 
 # The time after which the queue of a killed process is removed.
 SECONDS = 60.0
+_UUID = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 # The names that kombu and this transport generate for one consumer.
-_GENERATED = re.compile(r"amq\.gen-.*|(.*\.)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_GENERATED = re.compile(rf"amq\.gen-.*|(.*\.)?{_UUID}")
 
 
 class Subscriptions:
@@ -34,6 +36,7 @@ class Subscriptions:
         self._mailboxes: dict[str, dict[str, Mailbox]] = {}
         self._abandoned: WeakSet[Mailbox] = WeakSet()
         self._results: WeakValueDictionary[str, Mailbox] = WeakValueDictionary()
+        self._has_warned = False
         # The queue for the replies to the latest command.
         self._replies: str | None = None
 
@@ -73,6 +76,18 @@ class Subscriptions:
         # A producer declares the queues of tasks too, and must not receive from them.
         if not has_tasks:
             self.open(queue)
+
+    def check_lasting(self, queue: str) -> None:
+        """A producer cannot know that a queue without such an exchange is temporary, so it is an ordinary one."""
+        if not self._short_lived.get(queue):
+            return
+        text = f"the queue {queue} outlasts its consumer in Quorate; bind it only to a fanout or topic exchange"
+        # Each client would leave another queue.
+        if re.fullmatch(_UUID, queue):
+            raise NotImplementedError(text)
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("%s", text)
 
     def open(self, queue: str) -> list[Mailbox]:
         """Returns the mailboxes of a queue. A worker also starts if it can have none for its commands."""
