@@ -1,6 +1,6 @@
 //! Validates the member `page` of a definition.
 
-use super::parameters::{Place, Places};
+use super::parameters::{Place, Places, value_of};
 use super::{CountParameter, DerivedMember, PageSpec};
 use crate::definition::check::{cut, reject, within};
 use crate::definition::{FanoutSpec, Template};
@@ -187,7 +187,7 @@ fn check_places<'a>(
     Ok(())
 }
 
-/// Rejects a parameter that the templates of `request` would omit.
+/// Rejects a parameter that the templates of `request` would omit or override.
 fn check_forwarded(field: &str, places: Places<'_>, fanout: &FanoutSpec) -> Result<(), Error> {
     let request = &fanout.request;
     let has = |text: &String, part: fn(&Template) -> bool| {
@@ -204,9 +204,14 @@ fn check_forwarded(field: &str, places: Places<'_>, fanout: &FanoutSpec) -> Resu
             .body
             .iter()
             .all(|text| has(text, Template::has_body));
+    let own_query = request.path.as_ref().and_then(|it| it.split_once('?'));
+    let own_pairs = || own_query.iter().flat_map(|(_, query)| query.split('&'));
     for place in places.iter() {
         let remedy = match place {
             Place::Query(_) if !has_query => "end request.path with ?${query}",
+            Place::Query(name) if own_pairs().any(|pair| value_of(pair, name).is_some()) => {
+                "remove it from request.path, which overrides it"
+            }
             Place::Body(_) if !has_body => "put ${body} into request.body",
             _ => continue,
         };

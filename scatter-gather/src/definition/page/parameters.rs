@@ -225,7 +225,7 @@ impl Parameters {
 }
 
 /// Returns the value of `name=value`, if the pair has this name.
-fn value_of<'a>(pair: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn value_of<'a>(pair: &'a str, name: &str) -> Option<&'a str> {
     let (own, value) = pair.split_once('=').unwrap_or((pair, ""));
     (decode(own) == name).then_some(value)
 }

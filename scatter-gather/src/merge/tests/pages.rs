@@ -336,3 +336,20 @@ fn pages_are_written_as_they_were_read() {
         full()
     );
 }
+
+/// Proves that a constant in the path cannot replace the page that the root requests.
+#[test]
+fn a_path_must_not_override_a_parameter_of_the_page() {
+    for (path, is_valid) in [
+        ("/search?${query}&take=20", false),
+        ("/search?skip=0&${query}", false),
+        ("/search?${query}&sort=n", false),
+        ("/take?${query}&intake=20", true),
+    ] {
+        let mut fanout = full();
+        fanout.request.path = Some(path.to_owned());
+        let error = fanout.check().err();
+        let overrides = error.map(|it| it.detail.contains("overrides"));
+        assert_eq!(overrides, (!is_valid).then_some(true), "{path}");
+    }
+}
