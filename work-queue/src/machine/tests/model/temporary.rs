@@ -121,7 +121,7 @@ impl Pair {
             } => self.broadcast(name, is_keyed, delay_ms),
             Step::Configure(queue) if self.queues.contains_key(&queue) => {
                 let limit = |it: &mut Settings| {
-                    (it.fairness, it.rate.per_key.per_second) = (Fairness::Weighted, Some(0.1))
+                    (it.fairness, it.rate.per_key.per_second) = (Fairness::Weighted, Some(0.1));
                 };
                 self.rig.run(configure(NAMES[queue], limit)).unwrap();
             }
