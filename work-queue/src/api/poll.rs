@@ -145,7 +145,8 @@ impl Api {
         end: Instant,
     ) -> Result<Leased, Error> {
         let mut wait_max = FIRST_WAIT;
-        let mut renewed = None;
+        // The renewal is boxed, so that it does not enlarge the future of each request for an ordinary queue.
+        let (is_temporary, mut renewed) = (request.temporary_ms.is_some(), None);
         loop {
             let begin = Instant::now();
             let left = end.saturating_duration_since(begin);
@@ -171,21 +172,20 @@ impl Api {
                 return Ok((request.session.unwrap_or(SessionId::NONE), Vec::new()));
             };
             if let Err(error) = &reply
+                && is_temporary
                 && request.max > 0
                 && matches!(error.code, Code::OverQuota | Code::StorageFull)
             {
                 // A cluster that grants no leases still accepts renewals.
-                self.renew_temporary(caller, &request, &mut renewed, true)
-                    .await?;
+                Box::pin(self.renew_temporary(caller, &request, &mut renewed, true)).await?;
             }
             let (session, leases) = reply?.leased()?;
             // An empty response that arrives before the wait has ended is the stored response to an earlier request with the same
             // key.
             let is_stored = begin.elapsed() < wait;
             let is_last = wait == left || is_ending || is_stored;
-            if leases.is_empty() && !wait.is_zero() {
-                self.renew_temporary(caller, &request, &mut renewed, is_last)
-                    .await?;
+            if is_temporary && leases.is_empty() && !wait.is_zero() {
+                Box::pin(self.renew_temporary(caller, &request, &mut renewed, is_last)).await?;
             }
             if !leases.is_empty() || is_last {
                 return Ok((session, leases));
