@@ -15,6 +15,7 @@ fi
 
 # Without a cache, each of the many processes would compile Django or Celery again.
 export PYTHONPYCACHEPREFIX=$venv/pycache
+unset PYTHONDONTWRITEBYTECODE
 cd tests
 [ $# != 0 ] || set -- test_*.py
 # The tests mostly wait, so several files run at the same time.
