@@ -211,7 +211,8 @@ class _Threads:
         self.holder.start()
 
     def _begin(self, attempt: Attempt) -> None:
-        if self._count < min(self._slots.used, self._slots.limit):
+        # A thread that started between the jobs of one response would split all later requests into smaller ones.
+        while self._count < min(self._slots.used, self._slots.limit):
             self._count += 1
             self.holder.spawn(self._work)
         self._ready.put(attempt)
