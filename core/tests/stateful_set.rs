@@ -3,7 +3,8 @@
 use crate::node::{PATIENCE, Sums, add, config, execute, free_addresses};
 use quorate_core::node::{Node, NodeState, Pods, StatefulSet};
 use quorate_core::service::ClusterService as _;
-use quorate_core::types::NodeId;
+use quorate_core::types::{NodeId, Principal};
+use quorate_proto::cluster::{ChangeRequest, NewMember};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,7 +25,7 @@ impl Set {
     async fn new(replicas: u64) -> Self {
         let mut set = Self {
             dir: tempfile::tempdir().unwrap(),
-            addresses: free_addresses(5),
+            addresses: free_addresses(11),
             pods: watch::Sender::default(),
             nodes: BTreeMap::new(),
         };
@@ -128,6 +129,28 @@ async fn members_leave_before_their_pods_stop_and_return_with_their_old_volumes(
     }
     set.has_voters(&[1, 2, 3, 104, 105]).await;
     set.has_its_data().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_is_neither_removed_nor_promoted() {
+    let mut set = Set::new(3).await;
+    let mut add_learner = async |number| {
+        set.start(number).await;
+        let mut request = ChangeRequest::default();
+        request.add.push(NewMember {
+            peer: set.addresses[&NodeId(number)].to_string(),
+            learner: true,
+            ..NewMember::default()
+        });
+        set.nodes[&1].change(&Principal::anonymous(), request).await
+    };
+    let error = add_learner(4).await.unwrap_err();
+    assert!(error.detail.ends_with("a node ID above 10"), "{error}");
+    add_learner(11).await.unwrap();
+    sleep(A_WHILE).await;
+    let members = set.nodes[&1].describe().await.unwrap().members;
+    let learners = members.iter().filter(|it| it.learner && !it.leaving);
+    assert_eq!(Vec::from_iter(learners.map(|it| it.node_id)), [11]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -122,6 +122,9 @@ impl<M: StateMachine> Node<M> {
             .iter()
             .map(|new| self.check_new_member(new, &members));
         let add = futures::future::try_join_all(add).await?;
+        if matches!(&peers.stateful_set, Some(set) if set.changes_members) {
+            add.iter().try_for_each(Member::check_stays_learner)?;
+        }
         // A configured address may be out of date, so it is recorded only if its member responds there.
         let states = self.states().await;
         let responds = |member: &&Member| {
@@ -195,7 +198,7 @@ impl<M: StateMachine> Node<M> {
             }
             (Some(other), _) => {
                 return Err(invalid(format!(
-                    "belongs to another cluster, {other}; check the address"
+                    "belongs to another cluster, {other}; check the address, or if that cluster was given up, {remedy}"
                 )));
             }
             (None, _) => {

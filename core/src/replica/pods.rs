@@ -1,11 +1,12 @@
 //! The rule by which a leader makes the members equal to the pods of a StatefulSet. The pod with the ordinal 0 has the number 1.
 //!
 //! The absence of a pod changes nothing. A member is removed only if the StatefulSet has become too small for its number, or if it
-//! is silent while a node with its number and an empty disk waits.
+//! is silent while a node with its number and an empty disk waits. A standby is no pod, and the rule ignores it.
 
 use super::change::Change;
-use super::members::{Member, Role};
+use super::members::{MEMBERS_MAX, Member, Role};
 use super::replica::Replica;
+use crate::error::Error;
 use crate::machine::StateMachine;
 use crate::planted;
 use crate::types::{ClockReading, NodeId};
@@ -26,6 +27,24 @@ pub(crate) fn is_surplus(number: NodeId, replicas: u64) -> bool {
     replicas >= REPLICAS_MIN && number.0 > replicas
 }
 
+impl Member {
+    /// Whether this is a learner outside the StatefulSet. Only its number distinguishes it from one that a cancelled change has left.
+    fn is_standby(&self) -> bool {
+        self.role == Role::Learner && self.number.0 > MEMBERS_MAX as u64
+    }
+
+    /// Fails for a learner that the leader would promote or remove at once.
+    pub(crate) fn check_stays_learner(&self) -> Result<(), Error> {
+        if self.role != Role::Learner || self.is_standby() {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the members follow a StatefulSet, so node {} would not stay a learner; give it a node ID above {MEMBERS_MAX}",
+            self.number
+        )))
+    }
+}
+
 impl<M: StateMachine> Replica<M> {
     /// Returns the change that this replica should begin now, if it leads. `waiting` are the nodes that wait to be admitted.
     #[doc(hidden)]
@@ -38,7 +57,8 @@ impl<M: StateMachine> Replica<M> {
         if self.leading.is_none() || self.raw.raft.has_pending_conf() {
             return None;
         }
-        let (members, all) = (&self.group.members, || self.group.members.all.iter());
+        let members = &self.group.members;
+        let all = || members.all.iter().filter(|it| !it.is_standby());
         let is_new =
             |new: &&Member| new.number.0 <= replicas && all().all(|it| it.disk != new.disk);
         let successor = |old: &Member| {
@@ -74,10 +94,10 @@ impl<M: StateMachine> Replica<M> {
             return Some(change(None, surplus));
         }
         // A cancelled change can leave a learner.
-        let mut learners = members.nodes(|role| role == Role::Learner);
-        if let Some(learner) = learners.find(|node| self.has_caught_up(*node, now)) {
+        let mut learners = all().filter(|it| it.role == Role::Learner);
+        if let Some(learner) = learners.find(|it| self.has_caught_up(it.raft_id, now)) {
             return Some(Change {
-                promote: vec![learner],
+                promote: vec![learner.raft_id],
                 ..Change::default()
             });
         }
