@@ -249,7 +249,7 @@ The log of node {} ends with entry {} of term {}, written at {}.
 - All later writes of cluster {} are lost. Jobs can vanish, and completed jobs can run again.
 - Writes that were never acknowledged can take effect.
 - All sessions and leases end. If other nodes of the old cluster still run, a job can have two holders and an election two
-  leaders, and only fencing tokens protect your resources.
+  leaders, and only fencing tokens protect your resources. These nodes can also delete files in the blob store.
 If a majority of the nodes can be started again, do that instead.
 ",
             found.node_id, found.index, found.term, found.time, found.cluster_id

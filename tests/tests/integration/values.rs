@@ -1,8 +1,11 @@
 //! Proves with real processes that a damaged payload is never delivered, and that a member receives only the values that it lacks.
 
+use quorate_core::node::backup::{RecoveryBug, Survivor};
+use quorate_core::planted;
 use quorate_processes::Cluster;
 use quorate_processes::backlog::Backlog;
 use quorate_work_queue::Queue;
+use quorate_work_queue::machine::QueueStateMachine;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -50,6 +53,18 @@ async fn a_leader_repairs_a_damaged_payload_with_the_copy_of_a_peer() {
         let count = cluster.metric(1, &name).await.unwrap();
         assert!(count > 0, "{name}:\n{}", cluster.log_tail(1));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_finds_damage_in_a_payload_that_was_never_read() {
+    let _turn = crate::ONE_CLUSTER.lock().await;
+    let (cluster, _) = stopped_with_files(1).await;
+    flip_a_bit(&cluster);
+    let dir = cluster.dir().join("data-1");
+    let recover = || Survivor::<QueueStateMachine>::open(&dir)?.recover();
+    let error = recover().unwrap_err().to_string();
+    assert!(error.contains("has damaged data of job"), "{error}");
+    planted::with(&RecoveryBug::RecoverySkipsValues, recover).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,6 +26,8 @@ pub use file::save;
 pub use read::Backup;
 pub use restore::{NewCluster, RestoreError, header, restore, verify};
 pub use schedule::Schedule;
+#[doc(hidden)]
+pub use survivor::Bug as RecoveryBug;
 pub use survivor::Survivor;
 
 pub(super) use schedule::Scheduler;

@@ -7,10 +7,19 @@ use crate::machine::StateMachine;
 use crate::node::disk;
 use crate::node::repair::owners_in;
 use crate::node::start::level;
+use crate::planted;
 use crate::replica::RestoredState;
 use crate::types::{ClusterId, LogIndex, LogTime, NodeId, Term};
 use crate::value::Ranges;
 use std::path::{Path, PathBuf};
+
+crate::planted_bugs! {
+    /// A bug in the recovery from a lost majority.
+    {
+        /// The files of values are not read, so the new cluster starts with damaged payloads.
+        RecoverySkipsValues,
+    }
+}
 
 /// The directory in which [`Survivor::recover`] prepares the new files.
 const STAGED: &str = "recovering";
@@ -40,9 +49,16 @@ impl<M: StateMachine> Survivor<M> {
     /// Locks a data directory, and checks all its data. It changes only what a start of the node would change.
     ///
     /// # Errors
-    /// The directory is in use or corrupt, belongs to no cluster or to another state machine, or needs a newer version.
+    /// The directory is in use or corrupt, has no entry, belongs to no cluster or to another state machine, or needs a newer version.
     pub fn open(dir: &Path) -> Result<Self, RestoreError> {
-        Self::open_with(dir, true)
+        let survivor = Self::open_with(dir, true)?;
+        if survivor.index == LogIndex(0) {
+            return Err(rejected(
+                dir,
+                "has received no data from its cluster; use the directory of another member, or restore a backup",
+            ));
+        }
+        Ok(survivor)
     }
 
     fn open_with(dir: &Path, has_uncommitted: bool) -> Result<Self, RestoreError> {
@@ -75,8 +91,10 @@ impl<M: StateMachine> Survivor<M> {
         let (mut entries, commit) = (recovered.boot.entries, recovered.boot.hard_state.commit);
         entries.retain(|it| has_uncommitted || it.index <= commit);
         let state = RestoredState::replay(snapshot, entries, level::<M>()).map_err(RestoreError)?;
-        for check in values.checks(None) {
-            values.check(&check);
+        if !planted::is_active(Bug::RecoverySkipsValues) {
+            for check in values.checks(None) {
+                values.check(&check);
+            }
         }
         let (index, term) = state.position();
         Ok(Self {
