@@ -86,6 +86,13 @@ impl Cluster {
     }
 }
 
+/// Returns the ID of the cluster to which a server belongs, if it responds.
+pub(super) async fn id_at(channel: Channel, request: Request<()>) -> Option<String> {
+    let request = request.map(|()| GetRequest {});
+    let response = Grpc::new(channel).get(request).await.ok()?;
+    Some(response.into_inner().cluster_id)
+}
+
 /// Removes the ID of the responding node, because a sidecar that passes the response on is not a node.
 fn relayed(cluster: GetResponse) -> GetResponse {
     GetResponse {

@@ -1,5 +1,6 @@
 //! The servers that a client knows. It uses one of them, and switches to another one after a failure.
 
+use super::cluster::id_at;
 use super::connector::ServerConnector;
 use super::{Config, NEEDS_TUNNEL, StubFactory};
 use crate::background;
@@ -202,11 +203,15 @@ impl<A: StubFactory + 'static> Servers<A> {
         let servers = Arc::clone(self);
         background::spawn(async move {
             tokio::time::sleep(pause).await;
-            if let Some(leader) = servers.leader().await {
+            let leaders = servers.leaders().await;
+            if let Some(&(_, leader)) = leaders.iter().max() {
                 servers.current.store(leader, Ordering::Relaxed);
                 servers.leader.store(leader, Ordering::Relaxed);
             }
             servers.searching.store(false, Ordering::Release);
+            if leaders.len() > 1 {
+                servers.report_different_clusters(&leaders).await;
+            }
         });
     }
 
@@ -218,14 +223,30 @@ impl<A: StubFactory + 'static> Servers<A> {
         term.await.ok()?.ok()?
     }
 
-    /// Asks all servers, and returns the index of the one that is the leader in the highest term.
-    async fn leader(&self) -> Option<usize> {
+    /// Asks all servers, and returns the term and the index of each one that leads.
+    async fn leaders(&self) -> Vec<(u64, usize)> {
         let servers = self.servers.iter();
         let probes = servers.map(|server| self.leader_term(server.stub()));
         let terms = futures::future::join_all(probes).await;
         let led = terms.into_iter().enumerate();
         let led = led.filter_map(|(index, term)| Some((term?, index)));
-        led.max().map(|(_, index)| index)
+        led.collect()
+    }
+
+    /// Logs an error if the leaders belong to different clusters, as when a lost site returns. A client cannot know the right one.
+    async fn report_different_clusters(&self, leaders: &[(u64, usize)]) {
+        let mut clusters = Vec::new();
+        for (_, index) in leaders {
+            let (server, mut request) = (&self.servers[*index], Request::new(()));
+            self.authorize(&mut request);
+            let id = id_at(new_channel(&server.endpoint, &server.connector), request);
+            if let Ok(Some(id)) = tokio::time::timeout(PROBE_MAX, id).await {
+                clusters.push((server.name.as_str(), id));
+            }
+        }
+        if clusters.iter().any(|(_, id)| *id != clusters[0].1) {
+            tracing::error!(target: LOG_TARGET, ?clusters, "the servers belong to different clusters, and requests can reach either; list only those of one in {SERVERS}");
+        }
     }
 
     /// Creates a request with its timeout, its key and the token.
