@@ -11,12 +11,15 @@ use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::Principal;
 use quorate_proto::cluster::{ChangeRequest, GetResponse, Member, NewMember};
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 /// The pause between two requests for the state of a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The limit on the time in which a change without a response is confirmed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
+/// A change needs at most one election. This many suggest that the voters are too far apart for their timeout.
+const ELECTIONS_UNUSUAL: u64 = 5;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Members {
@@ -206,7 +209,13 @@ async fn change(
     // A node that is behind may not know of the change yet.
     let begun = state.config_index;
     let is_pending = |state: &GetResponse| state.changing || state.config_index < begun;
+    let mut has_warned = false;
     while is_pending(&state) && begin.elapsed() < timeout {
+        if !has_warned && let Some(warning) = elections_warning(before, &state) {
+            // Unlike a note, this warning is printed even if stderr is not a terminal.
+            let _ = writeln!(std::io::stderr(), "{warning}");
+            has_warned = true;
+        }
         tokio::time::sleep(POLL_INTERVAL).await;
         state = cluster.describe().await?;
     }
@@ -220,6 +229,17 @@ async fn change(
         return Err(Failure::refused(problem));
     }
     Ok(())
+}
+
+/// Returns a warning if the cluster keeps losing its leader during a change.
+fn elections_warning(before: &GetResponse, now: &GetResponse) -> Option<String> {
+    let elections = now.term.saturating_sub(before.term);
+    (elections >= ELECTIONS_UNUSUAL).then(|| {
+        format!(
+            "warning: the cluster has had {elections} elections during this change; if its voters are at different sites, \
+             restart each with a QUORATE_RAFT_TIMEOUT_MS of ten times the round trip"
+        )
+    })
 }
 
 /// Sends a change until it is known whether it has begun, for example after a slow disk or a new leader has cost the response. A
@@ -299,6 +319,16 @@ mod tests {
             run(&[], busy(), POLL_INTERVAL).await,
             Err(Code::OutcomeUnknown)
         );
+    }
+
+    #[test]
+    fn only_repeated_elections_cause_a_warning() {
+        let at = |term| GetResponse {
+            term,
+            ..GetResponse::default()
+        };
+        let warns = |term| elections_warning(&at(9), &at(term)).is_some();
+        assert_eq!([8, 11, 14].map(warns), [false, false, true]);
     }
 
     #[test]
