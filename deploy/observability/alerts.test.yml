@@ -86,6 +86,46 @@ tests:
               description: "Check that it runs, and check its disk and network."
   - interval: 1m
     input_series:
+      - { series: 'quorate_raft_peer_lag_seconds{job="bad",peer="11"}', values: 8x60 }
+      - { series: 'quorate_raft_learner_silence_seconds{job="bad",peer="11"}', values: 0.1x60 }
+      - { series: 'quorate_raft_peer_lag_seconds{job="gone",peer="11"}', values: 60x60 }
+      - { series: 'quorate_raft_learner_silence_seconds{job="gone",peer="11"}', values: 60x60 }
+      - { series: 'quorate_raft_peer_lag_seconds{job="good",peer="11"}', values: 0.1x60 }
+      - { series: 'quorate_raft_learner_silence_seconds{job="good",peer="11"}', values: 0.1x60 }
+      - { series: 'quorate_raft_peer_lag_seconds{job="voter",peer="11"}', values: 8x60 }
+      - { series: 'quorate_raft_role{job="bad",role="learner"}', values: 1x60 }
+      - { series: 'quorate_values_bytes{job="bad"}', values: 9e9x60 }
+      - { series: 'quorate_values_node_room_bytes{job="bad"}', values: 2e9x60 }
+      - { series: 'quorate_raft_role{job="good",role="learner"}', values: 1x60 }
+      - { series: 'quorate_values_bytes{job="good"}', values: 9e9x60 }
+      - { series: 'quorate_values_node_room_bytes{job="good"}', values: 3e9x60 }
+      - { series: 'quorate_raft_role{job="voter",role="learner"}', values: 0x60 }
+      - { series: 'quorate_values_bytes{job="voter"}', values: 9e9x60 }
+      - { series: 'quorate_values_node_room_bytes{job="voter"}', values: 2e9x60 }
+    alert_rule_test:
+      - alertname: QuorateStandbyMissing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: gone, peer: "11" }
+            exp_annotations:
+              summary: "The standby 11 of gone does not respond"
+              description: "A failover would lose all new writes. Check that it runs, and check the network between the sites."
+      - alertname: QuorateStandbyLags
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, peer: "11" }
+            exp_annotations:
+              summary: "The standby 11 of bad lags behind"
+              description: "A failover would lose the writes within its lag. Check its disk, and the network between the sites."
+      - alertname: QuorateStandbyLacksSpace
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A standby of bad has little room on its disk"
+              description: "It does not limit new jobs, so it will fall behind. Enlarge its volume."
+  - interval: 1m
+    input_series:
       - { series: 'quorate_log_sync_seconds_bucket{job="bad",le="0.25"}', values: 0+90x60 }
       - { series: 'quorate_log_sync_seconds_bucket{job="bad",le="1.0"}', values: 0+100x60 }
       - { series: 'quorate_log_sync_seconds_bucket{job="bad",le="+Inf"}', values: 0+100x60 }

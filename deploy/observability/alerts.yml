@@ -48,6 +48,29 @@ groups:
         annotations:
           summary: "Node {{ $labels.peer }} of {{ $labels.job }} lags behind"
           description: "Check that it runs, and check its disk and network."
+      - alert: QuorateStandbyMissing
+        expr: max by (job, peer) (quorate_raft_learner_silence_seconds) > 10
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby {{ $labels.peer }} of {{ $labels.job }} does not respond"
+          description: "A failover would lose all new writes. Check that it runs, and check the network between the sites."
+      - alert: QuorateStandbyLags
+        expr: max by (job, peer) (quorate_raft_peer_lag_seconds and quorate_raft_learner_silence_seconds <= 10) > 5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby {{ $labels.peer }} of {{ $labels.job }} lags behind"
+          description: "A failover would lose the writes within its lag. Check its disk, and the network between the sites."
+      - alert: QuorateStandbyLacksSpace
+        expr: |
+          quorate_values_node_room_bytes < clamp_min(quorate_values_bytes / 4, 128 * 1024 * 1024)
+          and ignoring (role) quorate_raft_role{role="learner"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A standby of {{ $labels.job }} has little room on its disk"
+          description: "It does not limit new jobs, so it will fall behind. Enlarge its volume."
       - alert: QuorateLogTimeWrong
         expr: max by (job) (abs(quorate_log_time_offset_seconds)) >= 60
         for: 5m

@@ -255,6 +255,9 @@ impl<M: StateMachine> Driver<M> {
         let room = self.replica.group().room_bytes();
         metrics::gauge!("quorate_values_room_bytes")
             .set(room.map_or(f64::INFINITY, |it| it as f64));
+        let own = self.replica.group().own_room_bytes();
+        metrics::gauge!("quorate_values_node_room_bytes")
+            .set(own.map_or(f64::INFINITY, |it| it as f64));
     }
 
     /// Passes the responses that lack values to their callers, which read them. Returns the number of new operations among them.

@@ -62,6 +62,12 @@ impl<M: StateMachine> Replica<M> {
                 &[&id],
                 peer.lag_ms as f64 / 1000.0,
             );
+            let members = &self.group.members;
+            if members.has_role(peer.node, |role| role == Role::Learner) {
+                // Without any message, the lag is the time since the election.
+                let silence = peer.last_contact_ms.unwrap_or(peer.lag_ms) as f64 / 1000.0;
+                scrape.add("quorate_raft_learner_silence_seconds", &[&id], silence);
+            }
         }
         scrape
     }

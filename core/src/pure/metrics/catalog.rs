@@ -195,6 +195,7 @@ areas! {
         Gauge, "quorate_raft_applied_index" [] "Last log entry that this replica has applied." "If it stays behind the commit index, give the replica more CPU or a faster disk.";
         Gauge, "quorate_raft_peer_lag_entries" [PEER] "Committed entries that a member has not stored. Only the leader reports it. A new leader omits a member that does not respond." "Check that the member runs, and check its disk and network.";
         Gauge, "quorate_raft_peer_lag_seconds" [PEER] "Time since the commit of the oldest entry that a member has not stored. Only the leader reports it." "Check that the member runs, and check its disk and network.";
+        Gauge, "quorate_raft_learner_silence_seconds" [PEER] "Time since the last message of a learner, such as a standby. Only the leader reports it." "Check that the learner runs, and check the network between the sites.";
         Histogram(ENTRY_BYTES), "quorate_raft_entry_bytes" [] "Size of the applied log entries." "Move large payloads to the blob store.";
         Histogram(ENTRY_OPERATIONS), "quorate_raft_entry_operations" [] "Operations in each applied log entry, which is the size of a batch." "None. Batches grow with the load and the sync latency.";
         Counter, "quorate_raft_requests_total" [listed("path", &["local", "forwarded"])] "Requests that this node executed as the leader, or forwarded to the leader. Retries count again." "If most are forwarded, give the clients the addresses of all replicas, which saves one hop.";
@@ -213,6 +214,7 @@ areas! {
         Gauge, "quorate_state_bytes_max" [] "Value of `quorate_state_bytes` from which the leader rejects new data." "None.";
         Gauge, "quorate_values_bytes" [] "Size of the payloads, results, checkpoints and log tails that are stored outside the memory." "Let the backlog shrink, or shorten the retention.";
         Gauge, "quorate_values_room_bytes" [] "Further bytes of them that the disks accept, or infinity if no disk limits them. The value of the leader counts, because only it knows all members." "At 0, new jobs are rejected. Let the backlog shrink, or enlarge the volumes.";
+        Gauge, "quorate_values_node_room_bytes" [] "Further bytes of them that the disk of this node accepts, or infinity if that is unknown." "At 0, a learner soon falls behind, because it does not limit new jobs. Enlarge its volume.";
         Gauge, "quorate_values_disk_bytes" [] "Size of their files on this node, including space that is not reclaimed yet." "If it stays above twice `quorate_values_bytes`, check that snapshots succeed.";
         Counter, "quorate_values_reads_total" [] "Responses that waited for the disk, because their data was not in memory." "None.";
         Counter, "quorate_values_copied_bytes_total" [] "Bytes that were copied to reclaim the space around them." "None.";

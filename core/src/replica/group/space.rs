@@ -133,9 +133,14 @@ impl<M: StateMachine> Group<M> {
         self.storage.spaces.least[Tier::New as usize].map(|(room, _)| room)
     }
 
+    /// Returns how many more bytes of values the disk of this node accepts, if that is known.
+    pub(crate) fn own_room_bytes(&self) -> Option<u64> {
+        self.left_on(self.config.node, Tier::New)
+    }
+
     /// Whether this node has no room.
     pub fn is_disk_full(&self) -> bool {
-        self.left_on(self.config.node, Tier::New) == Some(0)
+        self.own_room_bytes() == Some(0)
     }
 
     /// Returns the spare space below which a tier is rejected.
