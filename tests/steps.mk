@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-pipelines test-batch test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-pipelines-long test-batch-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-pipelines-long test-batch-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -116,6 +116,20 @@ test-chaos: test-build-all
 
 test-fuzz: test-build-all
 	$(BIN)/fuzz --seconds 0
+
+test-standby: test-build-all
+	$(call NEEDS,python3)
+	PYTHONPATH=tests/upgrade tests/sites/standby.py $(BIN)/quorate --one-way
+
+test-standby-long: test-build-all
+	$(call NEEDS,python3)
+	export PYTHONPATH=tests/upgrade
+	tests/sites/standby.py $(BIN)/quorate --seconds 10 --lags 0 20
+	tests/sites/standby.py $(BIN)/quorate --pattern leader-election --empty --lags 5
+
+test-move test-move-long: test-build-all
+	$(call NEEDS,python3 initdb)
+	PYTHONPATH=tests/upgrade tests/sites/moves.py $(BIN)/quorate $(if $(filter %-long,$@),--long)
 
 test-pipelines: test-build-all
 	$(call NEEDS,python3)
