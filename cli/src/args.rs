@@ -2,7 +2,8 @@
 
 use crate::cmd::Command;
 use crate::output::Format;
-use clap::Parser;
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 /// Replicated patterns for distributed systems: leader election, a work queue, scatter/gather
 #[derive(Debug, Parser)]
@@ -26,14 +27,35 @@ pub(crate) struct Cli {
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table)]
     pub(crate) output: Format,
+    /// Name of a cluster in the contexts file; can also follow the command
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Parses the arguments of this process, or exits.
+    pub(crate) fn read() -> Self {
+        let mut root = Self::command();
+        let matches = root.get_matches_mut();
+        let cli = Self::from_arg_matches(&matches);
+        let cli = cli.unwrap_or_else(|error| error.format(&mut root).exit());
+        // clap passes `--context` on only if the command has that flag too.
+        let is_passed_on = matches
+            .subcommand()
+            .is_some_and(|(_, it)| it.ids().any(|id| id == "context"));
+        if cli.context.is_some() && !is_passed_on {
+            let problem = "this command is no client of a cluster; remove --context";
+            root.error(ErrorKind::ArgumentConflict, problem).exit();
+        }
+        cli
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     fn leaves(command: &clap::Command, path: &str, found: &mut Vec<(String, clap::Command)>) {
         let path = format!("{path} {}", command.get_name());

@@ -1,11 +1,11 @@
 //! Connects commands to the cluster that the settings name.
 
 use crate::errors::{Failure, Outcome};
-use crate::{local, tunnel};
+use crate::{contexts, local, tunnel};
 use clap::Args;
 use quorate_core::Error;
 use quorate_core::client::{self, Cluster};
-use quorate_core::runtime::settings::{BlobsUrl, ClientFlags, Flags};
+use quorate_core::runtime::settings::{BlobsUrl, ClientFlags, FlagValues, Flags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_leader_election::Election;
 use quorate_leader_election::server::store_of;
@@ -18,7 +18,7 @@ use tokio::sync::OnceCell;
 #[derive(Debug, Args)]
 pub(crate) struct Target {
     /// Use the state in .quorate/ of this directory instead of a cluster and a blob store
-    #[arg(long, global = true, conflicts_with_all = ["servers", "blobs"])]
+    #[arg(long, global = true, conflicts_with_all = ["servers", "blobs", "context"])]
     pub(crate) local: bool,
     #[command(flatten)]
     client: ClientFlags,
@@ -45,6 +45,13 @@ impl Connection {
     /// Returns a connection to the cluster that the settings name.
     pub(crate) fn of_cluster(settings: Settings) -> Outcome<Self> {
         Ok(Self::new(queue_of(&settings)?, settings))
+    }
+
+    /// Returns a connection to the cluster of a context, whatever the flags and the environment say.
+    pub(crate) fn of_context(name: &str) -> Outcome<Self> {
+        let settings = Settings::of_context(Pattern::WorkQueue, name)?;
+        contexts::advice::record(&settings);
+        Self::of_cluster(tunnel::resolve(settings)?)
     }
 
     /// Opens the blob store of the settings for writing, or else returns that of the servers.
@@ -77,10 +84,10 @@ impl Connection {
 
 impl Target {
     pub(crate) async fn connect(&self) -> Outcome<Connection> {
-        let mut settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
         if !self.local {
-            return Connection::of_cluster(tunnel::resolve(settings)?);
+            return Connection::of_cluster(settings(&self.client)?);
         }
+        let mut settings = Settings::load_without_context(Pattern::WorkQueue, &self.client.values)?;
         let queue = Box::pin(local::open()).await?;
         settings.blobs = Some(BlobsUrl(local::file_url(&local::path("blobs")?)));
         // This creates the store, which commands that only read expect to exist.
@@ -103,9 +110,14 @@ impl Target {
     }
 }
 
+/// Loads the settings of a client, without opening a tunnel.
+pub(crate) fn load(pattern: Pattern, flags: &FlagValues) -> Outcome<Settings> {
+    Ok(Settings::load(pattern, flags).inspect(contexts::advice::record)?)
+}
+
 /// Loads the settings, with the defaults of the work queue.
 pub(crate) fn settings<const ROLES: u8>(flags: &Flags<ROLES>) -> Outcome<Settings> {
-    tunnel::resolve(Settings::load(Pattern::WorkQueue, &flags.values)?)
+    tunnel::resolve(load(Pattern::WorkQueue, &flags.values)?)
 }
 
 /// Returns a client of the work queue. It connects with the first request.
@@ -120,14 +132,14 @@ pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
 
 /// Opens the blob store for writing, if the settings name one.
 pub(crate) fn blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
-    let blobs = settings.blobs.as_ref().map(|url| Blobs::open(&url.0));
-    Ok(blobs.transpose()?)
+    let open = |url: &BlobsUrl| Blobs::open_with(&url.0, |it| settings.blobs_variable(it));
+    Ok(settings.blobs.as_ref().map(open).transpose()?)
 }
 
 /// Opens the blob store without creating it, if the settings name one.
 pub(crate) fn existing_blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
-    let url = settings.blobs.as_ref();
-    Ok(url.map(|url| Blobs::open_existing(&url.0)).transpose()?)
+    let open = |url: &BlobsUrl| Blobs::open_existing_with(&url.0, |it| settings.blobs_variable(it));
+    Ok(settings.blobs.as_ref().map(open).transpose()?)
 }
 
 /// Returns the blob store of the servers, if they have one.
@@ -148,7 +160,7 @@ pub(crate) fn has_store(flags: &ClientFlags) -> bool {
 
 /// Returns a client of leader election. It connects with the first request.
 pub(crate) fn election(flags: &ClientFlags) -> Outcome<Election> {
-    let settings = Settings::load(Pattern::LeaderElection, &flags.values)?;
+    let settings = load(Pattern::LeaderElection, &flags.values)?;
     match store_of(&settings)? {
         Some(store) => Ok(Election::from_store(store)),
         None => Election::connect_with(&settings.cluster()?).map_err(Failure::config),
@@ -165,12 +177,19 @@ pub(crate) async fn describe_each(
     config: &client::Config,
     timeout: Duration,
 ) -> Vec<Result<(Cluster, GetResponse), Error>> {
-    let requests = config.servers.iter().map(async |server| {
-        let mut config = config.clone();
-        config.servers = vec![server.clone()];
-        let client = Cluster::new(&config)?;
-        let response = client.describe_once(timeout).await?;
-        Ok((client, response))
-    });
-    futures::future::join_all(requests).await
+    let servers = config.servers.iter();
+    futures::future::join_all(servers.map(|server| describe(config, server, timeout))).await
+}
+
+/// Requests the state of the cluster from one server, without a retry.
+pub(crate) async fn describe(
+    config: &client::Config,
+    server: &str,
+    timeout: Duration,
+) -> Result<(Cluster, GetResponse), Error> {
+    let mut config = config.clone();
+    config.servers = vec![server.to_owned()];
+    let client = Cluster::new(&config)?;
+    let response = client.describe_once(timeout).await?;
+    Ok((client, response))
 }

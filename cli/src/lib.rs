@@ -9,6 +9,7 @@ mod backup_source;
 mod cmd;
 mod confirm;
 mod connect;
+mod contexts;
 mod doctor;
 mod download;
 mod errors;
@@ -28,7 +29,6 @@ mod table;
 mod tunnel;
 mod view;
 
-use clap::Parser;
 use quorate_core::output::Destination;
 use quorate_core::{supervisor, text};
 use quorate_work_queue::server::PROGRAM;
@@ -60,7 +60,7 @@ pub fn main() -> ExitCode {
         return exit;
     }
     quorate_core::standalone::mark_as_quorate_program();
-    let cli = args::Cli::parse();
+    let cli = args::Cli::read();
     let output = output::Output::new(cli.output);
     let code = match cli.command.run(output) {
         Ok(()) => ExitCode::SUCCESS,
@@ -68,7 +68,7 @@ pub fn main() -> ExitCode {
             if !failure.message.is_empty() {
                 let mut message = tunnel::shown(&failure.message);
                 message.extend(pipeline::watch::release::advice(&failure.message));
-                let message = text::printable(&message);
+                let message = text::printable(&contexts::advice::for_command(&message));
                 Destination::Stderr.line(format_args!("quorate: {message}"));
             }
             failure.exit.into()

@@ -104,7 +104,10 @@ pub(crate) async fn send(
 
 /// Returns the JSON at a path.
 pub(crate) async fn get(settings: &Settings, server: &str, path: &str) -> Outcome<Value> {
-    let mut retries = tunnel::kubectl().map_or(0, |_| TUNNEL_RETRIES);
+    let mut retries = match tunnel::is_used(settings) {
+        true => TUNNEL_RETRIES,
+        false => 0,
+    };
     let reply = loop {
         let request = (Method::GET, path);
         match send(settings, server, request, HeaderMap::new(), Bytes::new()).await {

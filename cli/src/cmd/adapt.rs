@@ -30,7 +30,7 @@ pub(crate) struct Adapt {
 
 impl Adapt {
     pub(crate) fn run(self) -> Outcome {
-        let settings = Settings::load(Pattern::Adapter, &self.flags.values)?;
+        let settings = Settings::load_without_context(Pattern::Adapter, &self.flags.values)?;
         telemetry::init(&settings, Destination::Stdout, "quorate-adapter")?;
         on_this_thread()
             .map_err(cannot_start)?

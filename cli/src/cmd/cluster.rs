@@ -5,17 +5,22 @@ use super::backup::{Restore, Snapshot, UnsafeRecover, Verify};
 use super::certs::Certs;
 use super::members::Members;
 use crate::connect;
+use crate::contexts::{self, advice};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
 use crate::runtime::block_on;
 use crate::tunnel;
-use crate::view::{ClusterDocument, DiskRow, LevelDocument, NodeRow};
+use crate::view::{ClusterDocument, ContextCluster, DiskRow, LevelDocument, List, NodeRow};
 use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
+use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::service::ClusterService as _;
 use quorate_core::standalone::LOST_MAJORITY;
 use quorate_core::types::Principal;
+use quorate_leader_election::server::store_of;
+use quorate_leader_election::service::ElectionService as _;
+use quorate_leader_election::store::StoreService;
 use quorate_proto::cluster::{GetResponse, Member};
 use std::io::Write as _;
 use std::time::Duration;
@@ -41,8 +46,8 @@ enum Command {
 }
 
 /// Show each node with its role, version and log, or the reason why it cannot be used; exits 69 unless the cluster has a
-/// leader and a ready server, 78 if the token is missing or rejected, or 1 if the voters differ from the replicas of their
-/// StatefulSet
+/// leader and a ready server, 78 if the token is missing or rejected, or 1 if the servers belong to different clusters or
+/// the voters differ from the replicas of their StatefulSet
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   quorate cluster status --servers http://10.0.0.1:7072,http://10.0.0.2:7072,http://10.0.0.3:7072
@@ -53,6 +58,9 @@ struct Status {
     /// Time limit for each server
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = crate::parse::time)]
     timeout: Duration,
+    /// Show one row for each cluster in the contexts file, with the lag of its learners; exits 1 if the command fails for one
+    #[arg(long)]
+    all_contexts: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -76,6 +84,7 @@ struct Upgrade {
 impl Cluster {
     pub(crate) fn run(self, output: Output) -> Outcome {
         match self.command {
+            Command::Status(args) if args.all_contexts => block_on(status_of_all(args, output)),
             Command::Status(args) => block_on(status(args, output)),
             Command::Upgrade(args) => block_on(upgrade(args, output)),
             Command::Certs(args) => args.run(output),
@@ -89,12 +98,68 @@ impl Cluster {
 }
 
 async fn status(args: Status, output: Output) -> Outcome {
-    let config = connect::settings(&args.client)?.cluster()?;
-    let responses = connect::describe_each(&config, args.timeout).await;
+    let mut state = state(&connect::settings(&args.client)?, args.timeout).await?;
+    for node in &mut state.document.nodes {
+        node.reason = advice::for_command(&node.reason);
+    }
+    output.print(&state.document)?;
+    state.verdict
+}
+
+async fn status_of_all(args: Status, output: Output) -> Outcome {
+    let timeout = args.timeout;
+    let ask = async move |settings| summary(&tunnel::resolve(settings)?, timeout).await;
+    let answers = contexts::ask_all(&args.client.values, ask).await?;
+    let rows = answers.into_iter().map(|(context, answer)| {
+        let mut row = answer.unwrap_or_else(|it| ContextCluster::default().with_error(Some(it)));
+        row.error = row.error.map(|it| advice::adapted(&it, &context));
+        row.context = context;
+        row
+    });
+    let rows = List(rows.collect());
+    output.print(&rows)?;
+    let failed = rows.0.iter().filter(|it| it.error.is_some());
+    contexts::fail_for(failed.map(|it| it.context.as_str()))
+}
+
+/// Returns the row of one context. A store of elections and a root of scatter/gather have no members, and only need to respond.
+async fn summary(settings: &Settings, timeout: Duration) -> Outcome<ContextCluster> {
+    if !settings.is_set("servers")
+        && let Some(store) = store_of(settings)?
+    {
+        let checked = StoreService::new(store).cluster().await;
+        return Ok(ContextCluster::default().with_error(checked.err().map(|it| it.detail)));
+    }
+    let state = state(settings, timeout).await?;
+    let error = match state.verdict {
+        Ok(()) => None,
+        Err(_) if state.has_no_cluster && contexts::has_other_pattern(settings).await => None,
+        Err(failure) if failure.exit == Exit::Unavailable => {
+            let reasons = String::from_iter(state.document.reasons());
+            Some(format!("no server is ready and knows a leader{reasons}"))
+        }
+        Err(failure) => Some(failure.message),
+    };
+    Ok(ContextCluster::from(&state.newest).with_error(error))
+}
+
+/// What the servers of one cluster report.
+struct State {
+    document: ClusterDocument,
+    newest: GetResponse,
+    /// Whether a server responds, but lacks the API of a cluster.
+    has_no_cluster: bool,
+    verdict: Outcome,
+}
+
+async fn state(settings: &Settings, timeout: Duration) -> Outcome<State> {
+    let config = settings.cluster()?;
+    let responses = connect::describe_each(&config, timeout).await;
     let responses = responses.into_iter().map(|it| it.map(|(_, state)| state));
     let servers = config.servers.iter().map(|it| tunnel::shown(it));
     let responses = Vec::from_iter(servers.zip(responses));
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
+    let has_no_cluster = errors.clone().any(|it| it.code == Code::Unimplemented);
     let is_rejected = errors.any(|error| error.code == Code::Unauthenticated);
     let clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());
     let difference = clusters
@@ -105,10 +170,12 @@ async fn status(args: Status, output: Output) -> Outcome {
         true => format!("; {LOST_MAJORITY}"),
         false => String::new(),
     };
-    let document = document(responses);
-    output.print(&document)?;
+    let mixture = mixture(&responses);
+    let (newest, document) = (newest(&responses), document(responses));
     let serves = document.leader.is_some() && document.nodes.iter().any(|node| node.ready);
-    if serves {
+    let verdict = if let Some(problem) = mixture {
+        Err(Failure::refused(problem))
+    } else if serves {
         difference.map_or(Ok(()), |it| Err(Failure::refused(it)))
     } else if is_rejected && document.cluster_id.is_none() {
         let problem = match config.token {
@@ -123,7 +190,26 @@ async fn status(args: Status, output: Output) -> Outcome {
                 "no server that responds is ready and knows a leader; see the reasons above, or pass other members with --servers{advice}"
             ),
         ))
-    }
+    };
+    Ok(State {
+        document,
+        newest,
+        has_no_cluster,
+        verdict,
+    })
+}
+
+/// Returns the problem of servers that belong to different clusters, as the old and the new ones do after a recovery.
+fn mixture(responses: &[(String, Result<GetResponse, Error>)]) -> Option<String> {
+    let ids = responses
+        .iter()
+        .filter_map(|(server, it)| Some((server, &it.as_ref().ok()?.cluster_id)));
+    let ids = Vec::from_iter(ids.filter(|(_, id)| !id.is_empty()));
+    ids.windows(2).any(|it| it[0].1 != it[1].1).then(|| {
+        let list =
+            Vec::from_iter(ids.iter().map(|(server, id)| format!("{server}: {id}"))).join(", ");
+        format!("the servers belong to different clusters ({list}); list only those of one")
+    })
 }
 
 /// Whether a cluster has no leader, and too few of its voters respond to elect one. A log in a database needs no majority.
@@ -174,14 +260,17 @@ fn old_nodes_warning(members: &[Member]) -> Option<String> {
     })
 }
 
-/// Combines the responses of the servers. Among the nodes that know a leader, the one with the highest term is used,
-/// because a disconnected node may still name an earlier leader.
-fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocument {
+/// Among the nodes that know a leader, returns the response of the one with the highest term, because a disconnected node may
+/// still name an earlier leader.
+fn newest(responses: &[(String, Result<GetResponse, Error>)]) -> GetResponse {
     let clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());
-    let newest = clusters
-        .max_by_key(|cluster| (cluster.leader != 0, cluster.term))
-        .cloned()
-        .unwrap_or_default();
+    let newest = clusters.max_by_key(|cluster| (cluster.leader != 0, cluster.term));
+    newest.cloned().unwrap_or_default()
+}
+
+/// Combines the responses of the servers.
+fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocument {
+    let newest = newest(&responses);
     let states = newest.members.iter().filter_map(|it| it.state.as_ref());
     let commit = states.map(|state| state.commit).max().unwrap_or(0);
     let row = |server: Option<String>, member: &Member| {

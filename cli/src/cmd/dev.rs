@@ -72,7 +72,7 @@ impl Dev {
         if let (Pattern::LeaderElection, Some(listen)) = (pattern, &self.election_listen) {
             flags.insert("listen", listen.clone());
         }
-        let mut settings = Settings::load(served, &flags)?;
+        let mut settings = Settings::load_without_context(served, &flags)?;
         if let Some(dir) = &mut settings.data_dir {
             // Versions before 0.1.0 stored the work queue in the directory itself.
             quorate_core::log::reject_prerelease(dir).map_err(Failure::config)?;

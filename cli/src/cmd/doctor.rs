@@ -1,7 +1,8 @@
 //! `quorate doctor`: collects the facts about this host, the servers and their cluster. `crate::doctor` has the rules.
 
 use crate::connect;
-use crate::doctor::{Hint, Report};
+use crate::contexts::{self, advice, queues};
+use crate::doctor::{Hint, Report, Survey};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::rest;
@@ -47,25 +48,28 @@ are set, it examines the connection to each server, all members of their cluster
 the servers about queues, workers, elections and shards. Each node measures its disk for a second."
 )]
 pub(crate) struct Doctor {
+    /// Examine each cluster in the contexts file; also find clusters with one ID, schedules that are active twice, and jobs whose
+    /// workers are in another cluster
+    #[arg(long)]
+    all_contexts: bool,
     #[command(flatten)]
     flags: ServeFlags,
 }
 
 impl Doctor {
     pub(crate) async fn run(self, output: Output) -> Outcome {
-        let mut report = Report::default();
-        report.examined.push(HERE.to_owned());
-        match Settings::load(Pattern::WorkQueue, &self.flags.values) {
-            Ok(settings) => Box::pin(examine(&settings, &mut report)).await,
-            Err(failure) => wrong_settings(&failure.message, &mut report),
-        }
-        let findings = report
-            .findings
-            .iter_mut()
-            .flat_map(|it| [&mut it.subject, &mut it.problem]);
-        for text in findings.chain(&mut report.examined) {
-            *text = tunnel::shown(text);
-        }
+        let report = if self.all_contexts {
+            examine_all(&self.flags).await?
+        } else {
+            match Settings::load(Pattern::WorkQueue, &self.flags.values) {
+                Ok(settings) => report_on(&settings).await.0,
+                Err(failure) => {
+                    let mut report = new_report();
+                    wrong_settings(&failure.message, &mut report);
+                    report
+                }
+            }
+        };
         output.print(&report)?;
         match report.findings.len() {
             0 => Ok(()),
@@ -74,8 +78,85 @@ impl Doctor {
     }
 }
 
-fn server_timeout() -> Duration {
-    tunnel::kubectl().map_or(TIMEOUT, |_| TUNNEL_TIMEOUT)
+fn new_report() -> Report {
+    Report {
+        examined: vec![HERE.to_owned()],
+        ..Report::default()
+    }
+}
+
+/// Examines what the settings name. Also returns the facts about their cluster, if it responds.
+async fn report_on(settings: &Settings) -> (Report, Option<Survey>) {
+    let mut report = new_report();
+    let survey = Box::pin(examine(settings, &mut report)).await;
+    for finding in &mut report.findings {
+        finding.subject = tunnel::shown(&finding.subject);
+        finding.problem = tunnel::shown(&finding.problem);
+        if let Some(context) = &settings.context {
+            finding.problem = advice::adapted(&finding.problem, context);
+            finding.remedy = advice::adapted(&finding.remedy, context);
+        }
+    }
+    for part in &mut report.examined {
+        *part = tunnel::shown(part);
+    }
+    (report, survey)
+}
+
+/// Examines each context, and compares their clusters.
+async fn examine_all(flags: &ServeFlags) -> Outcome<Report> {
+    let ask = async |settings: Settings| {
+        let (mut report, mut survey) = report_on(&settings).await;
+        if let Some(survey) = &mut survey
+            && let Err(failure) = Box::pin(read_work(settings, survey, &mut report)).await
+        {
+            let problem = format!("its queues cannot be compared with others: {failure}");
+            let remedy = "correct that cause, and repeat the command";
+            report.add("servers", "cluster", &tunnel::shown(&problem), remedy);
+        }
+        Ok((report, survey))
+    };
+    let (mut all, mut surveys) = (Report::default(), Vec::new());
+    for (context, answer) in contexts::ask_all(&flags.values, ask).await? {
+        let (report, survey) = answer.unwrap_or_else(|problem| {
+            let mut report = new_report();
+            report.add("settings", HERE, &problem, "correct or remove the context");
+            (report, None)
+        });
+        all.merge(&context, report);
+        surveys.extend(survey.map(|it| Survey { context, ..it }));
+    }
+    all.compare(&surveys);
+    Ok(all)
+}
+
+/// Completes a survey. What the roles of the context do not show is not listed as examined.
+async fn read_work(settings: Settings, survey: &mut Survey, report: &mut Report) -> Outcome {
+    let address = |it: &String| (it.clone(), settings.kube_context().map(str::to_owned));
+    survey.addresses = settings.servers.0.iter().map(address).collect();
+    let settings = tunnel::resolve(settings)?;
+    let Some(client) = queues::work_queue(&settings).await? else {
+        return Ok(());
+    };
+    if let Some((found, unassigned)) = queues::if_permitted(queues::read(&client, &settings).await)?
+    {
+        if found.iter().all(|it| it.workers.is_some()) {
+            report.examined.push("workers".to_owned());
+        }
+        (survey.queues, survey.unassigned_workers) = (found, unassigned);
+    }
+    if let Some(found) = queues::if_permitted(client.schedules().await)? {
+        report.examined.push("schedules".to_owned());
+        survey.schedules = found;
+    }
+    Ok(())
+}
+
+fn server_timeout(settings: &Settings) -> Duration {
+    match tunnel::is_used(settings) {
+        true => TUNNEL_TIMEOUT,
+        false => TIMEOUT,
+    }
 }
 
 fn wrong_settings(problem: &str, report: &mut Report) {
@@ -87,7 +168,7 @@ fn wrong_settings(problem: &str, report: &mut Report) {
     );
 }
 
-async fn examine(settings: &Settings, report: &mut Report) {
+async fn examine(settings: &Settings, report: &mut Report) -> Option<Survey> {
     let is_node = settings.data_dir.is_some();
     let certificates = [
         settings.peer_tls(),
@@ -103,7 +184,8 @@ async fn examine(settings: &Settings, report: &mut Report) {
     report.host(HERE, &host.examine());
     if let Some(url) = &settings.blobs {
         report.examined.push(url.0.clone());
-        let checked = async { Blobs::open_existing(&url.0)?.check().await };
+        let store = Blobs::open_existing_with(&url.0, |it| settings.blobs_variable(it));
+        let checked = async { store?.check().await };
         if let Err(error) = checked.await {
             let remedy = "create or start the store, or correct `QUORATE_BLOBS` and the variables of its service";
             report.add("blobs", HERE, &error.to_string(), remedy);
@@ -123,19 +205,22 @@ async fn examine(settings: &Settings, report: &mut Report) {
             Ok(settings) => settings,
             Err(failure) => {
                 let remedy = "correct `QUORATE_SERVERS`, the release, or the access of kubectl";
-                return report.add("servers", HERE, &failure.message, remedy);
+                report.add("servers", HERE, &failure.message, remedy);
+                return None;
             }
         };
         match settings.cluster() {
             Ok(config) => {
                 let hints = config.servers.iter().map(|server| hints(settings, server));
                 let hints = join_all(hints).await;
-                examine_servers(settings, &config, &hints, report).await;
+                let survey = examine_servers(settings, &config, &hints, report).await;
                 hints.iter().flatten().for_each(|hints| report.hints(hints));
+                return survey;
             }
             Err(failure) => wrong_settings(&failure.message, report),
         }
     }
+    None
 }
 
 /// Checks that the store responds. Returns whether the settings name one.
@@ -221,8 +306,11 @@ async fn examine_peers(settings: &Settings, report: &mut Report) {
 
 /// Returns the hints of a server.
 async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
-    let page =
-        tokio::time::timeout(server_timeout(), rest::get(settings, server, "/v1/hints")).await;
+    let page = tokio::time::timeout(
+        server_timeout(settings),
+        rest::get(settings, server, "/v1/hints"),
+    )
+    .await;
     let page = page.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))??;
     let hints = serde_json::from_value(page["items"].clone());
     hints.map_err(|error| Failure::refused(format!("unexpected response: {error}")))
@@ -234,9 +322,9 @@ async fn examine_servers(
     config: &client::Config,
     hints: &[Outcome<Vec<Hint>>],
     report: &mut Report,
-) {
+) -> Option<Survey> {
     let mut clusters = BTreeMap::new();
-    let responses = connect::describe_each(config, server_timeout()).await;
+    let responses = connect::describe_each(config, server_timeout(settings)).await;
     let responses = responses.into_iter().zip(hints);
     for (server, (response, hints)) in config.servers.iter().zip(responses) {
         report.examined.push(server.clone());
@@ -266,7 +354,7 @@ async fn examine_servers(
             Ok((client, cluster))
                 if cluster.leader != 0 || !clusters.contains_key(&cluster.cluster_id) =>
             {
-                clusters.insert(cluster.cluster_id, (server, client));
+                clusters.insert(cluster.cluster_id.clone(), (server, client, cluster));
             }
             Ok(_) => {}
             // A root of scatter/gather and a sidecar with a store have hints, but no cluster.
@@ -280,7 +368,7 @@ async fn examine_servers(
         let list = Vec::from_iter(
             clusters
                 .iter()
-                .map(|(id, (server, _))| format!("{server} belongs to cluster {id}")),
+                .map(|(id, (server, ..))| format!("{server} belongs to cluster {id}")),
         );
         report.add(
             "servers",
@@ -288,27 +376,35 @@ async fn examine_servers(
             &list.join(", but "),
             "set `QUORATE_SERVERS` to the servers of one cluster",
         );
-    } else if let Some((id, (server, client))) = clusters.pop_first() {
-        let (facts, is_full) = tokio::join!(client.facts(), is_quota_reached(settings, server));
-        if is_full {
-            report.add("blob_quota", "cluster", QUOTA_PROBLEM, QUOTA_REMEDY);
-        }
-        match facts {
-            Ok(found) => {
-                report.examined.push(format!("cluster {id}"));
-                report.cluster(&found.cluster.unwrap_or_default(), &found.facts);
-            }
-            // A missing role is not a finding. The report then does not list the cluster as examined.
-            Err(error) if error.code == Code::Forbidden => {}
-            Err(error) => unusable(server, &error, report),
-        }
+        return None;
     }
+    let (id, (server, client, cluster)) = clusters.pop_first()?;
+    let mut survey = Survey {
+        cluster,
+        ..Survey::default()
+    };
+    let (facts, is_full) = tokio::join!(client.facts(), is_quota_reached(settings, server));
+    if is_full {
+        report.add("blob_quota", "cluster", QUOTA_PROBLEM, QUOTA_REMEDY);
+    }
+    match facts {
+        Ok(found) => {
+            report.examined.push(format!("cluster {id}"));
+            report.cluster(&found.cluster.unwrap_or_default(), &found.facts);
+            let hosts = found.facts.into_iter().filter_map(|it| it.host);
+            survey.hosts = hosts.map(|it| (it.name, it.boot_id)).collect();
+        }
+        // A missing role is not a finding. The report then does not list the cluster as examined.
+        Err(error) if error.code == Code::Forbidden => {}
+        Err(error) => unusable(server, &error, report),
+    }
+    Some(survey)
 }
 
 /// Whether the files of a cluster have reached their quota. A cluster of leader election has none, and rejects the request.
 async fn is_quota_reached(settings: &Settings, server: &str) -> bool {
     let store = tokio::time::timeout(
-        server_timeout(),
+        server_timeout(settings),
         rest::get(settings, server, "/v1/blob-store"),
     )
     .await;
@@ -333,8 +429,12 @@ impl Render for Report {
     fn table(&self) -> Table {
         let mut table = Table::fields();
         for it in &self.findings {
+            let contexts = match &it.contexts[..] {
+                [] => String::new(),
+                names => names.join(", ") + ": ",
+            };
             table = table.below(&format!(
-                "[{}] {}: {}\n  fix: {}\n\n",
+                "[{}] {contexts}{}: {}\n  fix: {}\n\n",
                 it.check, it.subject, it.problem, it.remedy
             ));
         }

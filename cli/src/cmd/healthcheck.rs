@@ -36,7 +36,7 @@ enum Probe {
 
 impl Healthcheck {
     pub(crate) fn run(self, output: Output) -> Outcome {
-        let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
+        let settings = Settings::load_without_context(Pattern::WorkQueue, &self.flags.values)?;
         let path = match self.probe {
             Probe::Ready => "/readyz",
             Probe::Live => "/livez",

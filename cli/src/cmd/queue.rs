@@ -33,7 +33,11 @@ pub(crate) struct Queue {
 enum Command {
     /// List all queues
     #[command(after_help = "Example:\n  quorate queue list")]
-    List,
+    List {
+        /// List the queues of all clusters in the contexts file, with their workers; exits 1 if one cannot be asked
+        #[arg(long)]
+        all_contexts: bool,
+    },
     /// Show a queue: its settings, its jobs by state, and the reason if none of them runs
     #[command(after_help = "Example:\n  quorate queue get transcode --watch && echo done")]
     Get {
@@ -208,9 +212,12 @@ struct Set {
 
 impl Queue {
     pub(crate) async fn run(self, output: Output) -> Outcome {
+        if let Command::List { all_contexts: true } = self.command {
+            return crate::contexts::queues::list(&self.client, output).await;
+        }
         let client = &connect::queue(&self.client)?;
         let queue = match self.command {
-            Command::List => {
+            Command::List { .. } => {
                 let queues = client.queues().await?;
                 if queues.is_empty() {
                     output.note("There are no queues. The first job of a queue creates it.");

@@ -84,7 +84,11 @@ struct Sidecar {
 impl Run {
     pub(crate) fn run(self) -> Outcome {
         let pattern = self.pattern.map(|pattern| pattern.program().pattern);
-        let settings = Settings::load(
+        let load = match self.pattern {
+            None | Some(Pattern::ScatterGather) => Settings::load_without_context,
+            Some(_) => Settings::load,
+        };
+        let settings = load(
             pattern.unwrap_or(runtime::Pattern::Adapter),
             &self.flags.values,
         )?;

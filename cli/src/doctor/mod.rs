@@ -3,9 +3,12 @@
 
 mod clocks;
 mod cluster;
+mod contexts;
 mod host;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use contexts::Survey;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +21,21 @@ pub(crate) struct Finding {
     pub(crate) subject: String,
     pub(crate) problem: String,
     pub(crate) remedy: String,
+    /// With `--all-contexts`, the contexts that it concerns.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) contexts: Vec<String>,
+}
+
+impl Finding {
+    fn new(check: &str, subject: &str, problem: &str, remedy: &str) -> Self {
+        Self {
+            check: check.to_owned(),
+            subject: subject.to_owned(),
+            problem: problem.to_owned(),
+            remedy: remedy.to_owned(),
+            contexts: Vec::new(),
+        }
+    }
 }
 
 /// An anomaly that a server has found.
@@ -41,12 +59,7 @@ pub(crate) struct Report {
 impl Report {
     /// Adds a finding, unless the report already contains it.
     pub(crate) fn add(&mut self, check: &str, subject: &str, problem: &str, remedy: &str) {
-        let finding = Finding {
-            check: check.to_owned(),
-            subject: subject.to_owned(),
-            problem: problem.to_owned(),
-            remedy: remedy.to_owned(),
-        };
+        let finding = Finding::new(check, subject, problem, remedy);
         if !self.findings.contains(&finding) {
             self.findings.push(finding);
         }

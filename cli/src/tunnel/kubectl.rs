@@ -3,6 +3,7 @@
 //! Each process has a supervisor, so it ends with this process, receives no Ctrl-C, and is not killed as an orphan by a worker.
 
 use crate::errors::{Exit, Failure, Outcome};
+use crate::pipeline::watch::release::quoted;
 use crate::runtime::cannot_start;
 use quorate_core::runtime::settings::Release;
 use quorate_core::supervisor::{self, Helper, Isolation, Supervised};
@@ -29,6 +30,8 @@ pub(crate) struct Kubectl {
     pub(crate) release: Release,
     /// The context at the start, because the user may switch to another cluster while this process runs.
     context: Option<String>,
+    /// Whether the settings name that context, which then may not be the current one.
+    is_named: bool,
 }
 
 /// A running `kubectl`, which is killed on drop.
@@ -39,16 +42,28 @@ pub(super) struct Process {
 }
 
 impl Kubectl {
-    pub(super) async fn new(release: Release) -> Self {
+    pub(super) async fn new(release: Release, context: Option<&str>) -> Self {
         let mut kubectl = Self {
             release,
-            context: None,
+            context: context.map(str::to_owned),
+            is_named: context.is_some(),
         };
         // In a pod, kubectl works without a context. The next request reports any other problem.
-        if let Ok(name) = kubectl.output(&["config", "current-context"]).await {
+        if !kubectl.is_named
+            && let Ok(name) = kubectl.output(&["config", "current-context"]).await
+        {
             kubectl.context = Some(String::from_utf8_lossy(&name).trim().to_owned());
         }
         kubectl
+    }
+
+    /// Returns the options with which a user's command reaches the namespace. `flag` is its option for a context.
+    pub(crate) fn options(&self, flag: &str) -> String {
+        let namespace = &self.release.namespace;
+        match self.context.as_ref().filter(|_| self.is_named) {
+            Some(context) => format!("-n {namespace} {flag} {}", quoted(context)),
+            None => format!("-n {namespace}"),
+        }
     }
 
     /// Describes the namespace and the cluster, for messages.
@@ -143,8 +158,8 @@ impl Kubectl {
     /// Returns the failure of a process that has exceeded [`RESPONSE_MAX`].
     pub(super) fn timeout(&self, process: &Process) -> Failure {
         let text = format!(
-            "kubectl has no response after {RESPONSE_MAX:?}; check the connection and your login with `kubectl -n {} get pods`\n{}",
-            self.release.namespace,
+            "kubectl has no response after {RESPONSE_MAX:?}; check the connection and your login with `kubectl {} get pods`\n{}",
+            self.options("--context"),
             process.messages()
         );
         Failure::new(Exit::Unavailable, text.trim_end())

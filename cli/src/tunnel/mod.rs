@@ -5,7 +5,7 @@
 //! ```
 //!
 //! TLS runs from the clients to the pod, so the ports give other users of this host no credential. To the clients, the relay is a
-//! load balancer: they connect again if a connection fails or hangs. A process has at most one tunnel. It has its own thread, and
+//! load balancer: they connect again if a connection fails or hangs. Each context has its own tunnel. It has its own thread, and
 //! ends only with the process, because a graceful shutdown still needs it.
 
 mod credentials;
@@ -21,36 +21,68 @@ use crate::errors::{Failure, Outcome};
 use crate::runtime::{cannot_start, on_this_thread};
 use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::{Release, Tunnel};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::{OnceLock, mpsc};
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-static OPENED: OnceLock<Outcome<(Tunnel, Kubectl)>> = OnceLock::new();
+/// What determines the cluster and the credentials of a tunnel: the release, the context, and the files in place of Secrets.
+type Key = (String, Option<String>, [Option<PathBuf>; 2]);
+type Slot = &'static OnceLock<Outcome<(Tunnel, Kubectl)>>;
 
-/// If the settings name a release, replaces it with a tunnel. The first call blocks until that is open.
+static TUNNELS: Mutex<BTreeMap<Key, Slot>> = Mutex::new(BTreeMap::new());
+
+fn tunnels() -> MutexGuard<'static, BTreeMap<Key, Slot>> {
+    TUNNELS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn opened() -> Vec<&'static (Tunnel, Kubectl)> {
+    Vec::from_iter(
+        tunnels()
+            .values()
+            .copied()
+            .filter_map(|it| it.get()?.as_ref().ok()),
+    )
+}
+
+/// If the settings name a release, replaces it with a tunnel. The first call for a context blocks until that is open.
 pub(crate) fn resolve(mut settings: Settings) -> Outcome<Settings> {
     let Some(release) = settings.release() else {
         return Ok(settings);
     };
-    match OPENED.get_or_init(|| start(release.clone(), settings.clone())) {
+    let files = [&settings.servers_ca, &settings.servers_token_file].map(Clone::clone);
+    let key = (release.to_string(), settings.context.clone(), files);
+    let new = || -> Slot { Box::leak(Box::default()) };
+    let slot = *tunnels().entry(key).or_insert_with(new);
+    match slot.get_or_init(|| start(release.clone(), settings.clone())) {
         Ok((tunnel, _)) => settings.use_tunnel(tunnel.clone()),
         Err(failure) => return Err(Failure::new(failure.exit, format!("{release}: {failure}"))),
     }
     Ok(settings)
 }
 
-/// Returns the access to the release, if this process has a tunnel.
+/// Returns the access to the release, if this process has exactly one tunnel.
 pub(crate) fn kubectl() -> Option<&'static Kubectl> {
-    Some(&OPENED.get()?.as_ref().ok()?.1)
+    match opened()[..] {
+        [(_, kubectl)] => Some(kubectl),
+        _ => None,
+    }
 }
 
-/// Replaces the address of the tunnel, which is useless to a reader, with that of the release.
+/// Whether these settings lead through a tunnel.
+pub(crate) fn is_used(settings: &Settings) -> bool {
+    opened()
+        .iter()
+        .any(|(it, _)| settings.servers.0.contains(&it.url))
+}
+
+/// Replaces the address of each tunnel, which is useless to a reader, with that of its release.
 pub(crate) fn shown(text: &str) -> String {
-    match OPENED.get() {
-        Some(Ok((tunnel, _))) => text.replace(&tunnel.url, &tunnel.release.to_string()),
-        _ => text.to_owned(),
-    }
+    opened().iter().fold(text.to_owned(), |text, (tunnel, _)| {
+        text.replace(&tunnel.url, &tunnel.release.to_string())
+    })
 }
 
 fn start(release: Release, settings: Settings) -> Outcome<(Tunnel, Kubectl)> {
@@ -68,7 +100,7 @@ fn start(release: Release, settings: Settings) -> Outcome<(Tunnel, Kubectl)> {
 }
 
 async fn open(release: Release, settings: &Settings) -> Outcome<(Tunnel, Kubectl)> {
-    let kubectl = Kubectl::new(release.clone()).await;
+    let kubectl = Kubectl::new(release.clone(), settings.kube_context()).await;
     // The first request runs alone, because it may start a login.
     let ready = pods::ready(&kubectl).await?;
     let ((ca, authorization), first) = tokio::try_join!(

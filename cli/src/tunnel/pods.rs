@@ -35,7 +35,7 @@ pub(crate) fn is_ready(pod: &Value) -> bool {
 
 /// Returns the names of the ready pods of the work queue. Fails if there are none.
 pub(super) async fn ready(kubectl: &Kubectl) -> Outcome<Vec<String>> {
-    let (namespace, release) = (&kubectl.release.namespace, &kubectl.release.name);
+    let (options, release) = (kubectl.options("--context"), &kubectl.release.name);
     let labels = format!("app.kubernetes.io/name={release}-work-queue");
     let pods = kubectl.list("pods", &labels).await?;
     if pods.is_empty() {
@@ -49,7 +49,7 @@ pub(super) async fn ready(kubectl: &Kubectl) -> Outcome<Vec<String>> {
         Vec::from_iter(ready.filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)));
     if names.is_empty() {
         let text = format!(
-            "no pod of the work queue is ready; `kubectl -n {namespace} describe pods -l {labels}` shows why"
+            "no pod of the work queue is ready; `kubectl {options} describe pods -l {labels}` shows why"
         );
         return Err(Failure::new(Exit::Unavailable, text));
     }

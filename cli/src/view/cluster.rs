@@ -20,10 +20,10 @@ pub(crate) struct ClusterDocument {
 /// The size of the data and its limits. The fields are those of `GET /v1/cluster`.
 #[derive(Debug, Serialize)]
 pub(crate) struct UsageDocument {
-    state_bytes: u64,
-    state_bytes_max: u64,
+    pub(super) state_bytes: u64,
+    pub(super) state_bytes_max: u64,
     values_bytes: Option<u64>,
-    room_bytes: Option<u64>,
+    pub(super) room_bytes: Option<u64>,
 }
 
 impl From<Usage> for UsageDocument {
@@ -125,14 +125,21 @@ impl Render for ClusterDocument {
             table = table.then(usage.table(&self.nodes));
         }
         // The reasons are printed below the table, because a column for them would not fit into a terminal.
-        for node in self.nodes.iter().filter(|node| !node.reason.is_empty()) {
+        self.reasons().fold(table, |table, it| table.below(&it))
+    }
+}
+
+impl ClusterDocument {
+    /// Returns the problem of each node that has one, after a line break.
+    pub(crate) fn reasons(&self) -> impl Iterator<Item = String> {
+        let nodes = self.nodes.iter().filter(|node| !node.reason.is_empty());
+        nodes.map(|node| {
             let name = match &node.server {
                 Some(server) => server.clone(),
                 None => format!("node {}", or_dash(node.node_id)),
             };
-            table = table.below(&format!("\n{name}: {}", on_one_line(&node.reason)));
-        }
-        table
+            format!("\n{name}: {}", on_one_line(&node.reason))
+        })
     }
 }
 

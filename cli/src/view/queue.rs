@@ -3,7 +3,7 @@
 use super::Item;
 use super::text::{duration, or_off, size, word};
 use crate::output::{Document, Render};
-use crate::table::Table;
+use crate::table::{Columns, Table};
 use quorate_core::text::count;
 use quorate_work_queue::machine::QueueView;
 use serde::Serialize;
@@ -90,23 +90,27 @@ impl Render for QueueView {
 
 impl Item for QueueView {
     fn list(queues: &[Self]) -> Table {
-        Table::of(queues)
-            .column("QUEUE", |queue| &queue.name)
-            .column(">READY", |queue| queue.counts.ready)
-            .column(">LEASED", |queue| queue.counts.leased)
-            .column(">DEAD", |queue| queue.counts.dead)
-            .column(">DELAYED", |queue| queue.counts.delayed)
-            .column(">BLOCKED", |queue| queue.counts.blocked)
-            .column(">COMPLETED", |queue| queue.counts.completed)
-            .column(">OLDEST", oldest)
-            .column("STATE", |queue| match (queue.paused, queue.draining) {
-                (true, _) => "paused",
-                (false, true) => "draining",
-                (false, false) if queue.temporary_ms.is_some() => "temporary",
-                (false, false) => "running",
-            })
-            .build()
+        columns(Table::of(queues), |queue| queue).build()
     }
+}
+
+/// Adds the columns of a list of queues.
+pub(super) fn columns<T>(table: Columns<'_, T>, queue: fn(&T) -> &QueueView) -> Columns<'_, T> {
+    table
+        .column("QUEUE", |it| &queue(it).name)
+        .column(">READY", |it| queue(it).counts.ready)
+        .column(">LEASED", |it| queue(it).counts.leased)
+        .column(">DEAD", |it| queue(it).counts.dead)
+        .column(">DELAYED", |it| queue(it).counts.delayed)
+        .column(">BLOCKED", |it| queue(it).counts.blocked)
+        .column(">COMPLETED", |it| queue(it).counts.completed)
+        .column(">OLDEST", |it| oldest(queue(it)))
+        .column("STATE", |it| match queue(it) {
+            queue if queue.paused => "paused",
+            queue if queue.draining => "draining",
+            queue if queue.temporary_ms.is_some() => "temporary",
+            _ => "running",
+        })
 }
 
 /// The outcome of cancelling or redriving the jobs that match a filter.

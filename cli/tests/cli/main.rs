@@ -9,6 +9,7 @@ mod blobs;
 mod canary;
 mod chain;
 mod commands;
+mod contexts;
 mod damage;
 mod data_dir;
 mod doctor;

@@ -90,7 +90,7 @@ impl Program {
     }
 
     fn healthcheck(&self, flags: &ServeFlags) -> Result<Exit, Failure> {
-        let settings = Settings::load(self.pattern, &flags.values)?;
+        let settings = Settings::load_without_context(self.pattern, &flags.values)?;
         healthcheck::check(&settings, "/readyz", HEALTHCHECK_TIMEOUT)?;
         Ok(Exit::Ok)
     }
@@ -101,12 +101,13 @@ impl Program {
     /// A setting is invalid, or the process cannot start threads or handle signals.
     pub fn run(&self, role: Role, flags: &ServeFlags) -> Result<Exit, Failure> {
         block_on(async |shutdown| {
-            let settings = Settings::load(self.pattern, &flags.values)?;
-            let suffix = if ProcessRole::named(role.name) == ProcessRole::Sidecar {
-                "-sidecar"
-            } else {
-                ""
+            let is_sidecar = ProcessRole::named(role.name) == ProcessRole::Sidecar;
+            // The sidecar of scatter/gather is a gate, which connects to no servers.
+            let settings = match is_sidecar && self.pattern != Pattern::ScatterGather {
+                true => Settings::load(self.pattern, &flags.values)?,
+                false => Settings::load_without_context(self.pattern, &flags.values)?,
             };
+            let suffix = if is_sidecar { "-sidecar" } else { "" };
             let service = format!("quorate-{}{suffix}", self.pattern);
             telemetry::init(&settings, Destination::Stdout, &service)?;
             Ok(run(self.spec(role.name), settings, shutdown, role.start).await)

@@ -23,6 +23,11 @@ impl Settings {
     /// The token file cannot be used, or the servers are a release to which no tunnel is open.
     #[cfg(feature = "client")]
     pub fn cluster(&self) -> Result<crate::client::Config, Failure> {
+        if let Some(name) = self.context.as_ref().filter(|_| !self.is_set("servers")) {
+            return Err(Failure::config(format!(
+                "the context {name} has only a store, which serves `quorate election`; add servers to it"
+            )));
+        }
         if let Some(release) = self.release() {
             return Err(Failure::config(format!(
                 "servers: {release} {}; use the address of the Service, https://host:port",

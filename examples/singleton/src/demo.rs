@@ -250,7 +250,7 @@ fn serve(is_sidecar: bool, shutdown: &Shutdown) -> Result<SocketAddr> {
     } else {
         "dev"
     };
-    let settings = Settings::load(Pattern::LeaderElection, &FlagValues::new())
+    let settings = Settings::load_without_context(Pattern::LeaderElection, &FlagValues::new())
         .map_err(|error| anyhow::anyhow!("{error}"))?;
     let api = TcpListener::bind("127.0.0.1:0")?;
     let address = api.local_addr()?;

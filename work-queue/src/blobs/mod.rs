@@ -204,14 +204,25 @@ impl Blobs {
     /// # Errors
     /// Fails if the URL or a variable is invalid, or if the directory does not exist.
     pub fn open_existing(url: &str) -> Result<Self, BlobError> {
+        Self::open_existing_with(url, |name| std::env::var(name).ok())
+    }
+
+    /// Opens a store like [`Blobs::open_existing`], but calls `variable` instead of reading the environment.
+    ///
+    /// # Errors
+    /// See [`Blobs::open_existing`].
+    #[doc(hidden)]
+    pub fn open_existing_with(
+        url: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, BlobError> {
         let url = url.trim();
         #[cfg(feature = "s3")]
-        if let Some(bucket) =
-            bucket::Bucket::open(url, &|name| std::env::var(name).ok(), bucket::Access::Read)?
-        {
+        if let Some(bucket) = bucket::Bucket::open(url, &variable, bucket::Access::Read)? {
             let store = Arc::new(bucket);
             return Ok(Self { store });
         }
+        drop(variable);
         let root = url_path(url).ok_or_else(|| BlobError::not_a_store(url))?;
         let store = directory::existing(&root)?;
         Ok(Self { store })

@@ -96,6 +96,9 @@ pub fn compose(
 
 fn open_blobs(starting: &StartContext) -> Result<Option<Blobs>, Failure> {
     let blobs = starting.settings.blobs.as_ref();
-    let blobs = blobs.map(|url| Blobs::open(&url.0)).transpose();
-    blobs.map_err(|error| Failure::config(format!("QUORATE_BLOBS: {error}")))
+    let variable = |name: &str| starting.settings.blobs_variable(name);
+    let blobs = blobs.map(|url| Blobs::open_with(&url.0, variable));
+    blobs
+        .transpose()
+        .map_err(|error| Failure::config(format!("QUORATE_BLOBS: {error}")))
 }

@@ -94,7 +94,7 @@ impl Restore {
             Replicated::LeaderElection => Pattern::LeaderElection,
             Replicated::WorkQueue => Pattern::WorkQueue,
         };
-        let settings = Settings::load(pattern, &self.client.values)?;
+        let settings = Settings::load_without_context(pattern, &self.client.values)?;
         let (Some(name), Some(dir), Some(node)) =
             (&settings.stateful_set, &settings.data_dir, settings.node_id)
         else {

@@ -130,7 +130,7 @@ impl Request {
 
 /// Returns the settings and the URL of the root.
 fn root_settings(flags: &ClientFlags) -> Outcome<(Settings, String)> {
-    let settings = Settings::load(Pattern::ScatterGather, &flags.values)?;
+    let settings = crate::connect::load(Pattern::ScatterGather, &flags.values)?;
     let server = settings.servers.0.first().map(ToString::to_string);
     let server = server.ok_or_else(|| Failure::config("servers: no server is configured"))?;
     Ok((settings, server))

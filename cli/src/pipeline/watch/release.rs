@@ -113,8 +113,8 @@ pub(super) async fn remedy(kubectl: &Kubectl, pipeline: &Name, stages: &[&str]) 
     let labels = format!("{},quorate.dev/stage{stage}", labels(kubectl, pipeline));
     let command = |verb: &str| {
         format!(
-            "`kubectl -n {} {verb} -l {quote}{labels}{quote}`",
-            kubectl.release.namespace
+            "`kubectl {} {verb} -l {quote}{labels}{quote}`",
+            kubectl.options("--context")
         )
     };
     let upgrade = upgrade(kubectl, pipeline);
@@ -185,12 +185,12 @@ pub(super) fn upgrade(kubectl: &Kubectl, pipeline: &Name) -> String {
     for (name, path) in SOURCE.get().into_iter().flat_map(|it| &it.scripts) {
         values += &set(&format!("scripts.{}", key(name)), &path.to_string_lossy());
     }
-    let (namespace, release) = (&kubectl.release.namespace, &kubectl.release.name);
-    format!("helm upgrade {release} CHART -n {namespace} --reuse-values --wait{values}")
+    let (options, release) = (kubectl.options("--kube-context"), &kubectl.release.name);
+    format!("helm upgrade {release} CHART {options} --reuse-values --wait{values}")
 }
 
 /// Returns a word as a shell needs it.
-pub(super) fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     match word
         .chars()
         .all(|it| it.is_ascii_alphanumeric() || "-_./=".contains(it))

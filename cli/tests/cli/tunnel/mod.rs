@@ -1,6 +1,6 @@
 //! Tests `--servers kubernetes://NAMESPACE/RELEASE`, and the advice for a run that lacks its workers.
 
-mod release;
+pub(crate) mod release;
 
 use crate::support::{expect_exit, text, until};
 use quorate_core::text::hex;

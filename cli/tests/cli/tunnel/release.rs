@@ -12,13 +12,13 @@ use tempfile::TempDir;
 
 pub(super) const URL: &str = "kubernetes://media/q";
 
-pub(super) struct Release {
-    pub(super) dev: Dev,
-    pub(super) dir: TempDir,
+pub(crate) struct Release {
+    pub(crate) dev: Dev,
+    pub(crate) dir: TempDir,
 }
 
 impl Release {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let dir = temp_dir(None, "quorate-tunnel-test-").unwrap();
         let path = |name: &str| dir.path().join(name).display().to_string();
         expect_exit(
@@ -53,11 +53,11 @@ impl Release {
         release
     }
 
-    pub(super) fn write(&self, name: &str, content: &str) {
+    pub(crate) fn write(&self, name: &str, content: &str) {
         std::fs::write(self.dir.path().join(name), content).unwrap();
     }
 
-    pub(super) fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.dir.path().join(name)).unwrap_or_default()
     }
 
@@ -81,7 +81,7 @@ impl Release {
     }
 
     /// Returns a command whose arguments are separated by spaces.
-    pub(super) fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let stand_in = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tunnel");
         let mut command = clean_command(&quorate());
         command

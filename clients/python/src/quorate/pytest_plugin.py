@@ -54,6 +54,7 @@ def private_server() -> Iterator[Server]:
         # The token and the certificates are those of another cluster.
         for name in [name for name in os.environ if name.startswith("QUORATE_SERVERS_")]:
             patch.delenv(name)
+        patch.delenv("QUORATE_CONTEXT", raising=False)
         patch.setenv("QUORATE_SERVERS", server.work_queue)
         yield server
 

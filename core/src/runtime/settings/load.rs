@@ -2,7 +2,7 @@
 
 use super::table::{DEFINITIONS, Definition};
 use super::values::Value;
-use super::{FlagValues, Pattern, Settings};
+use super::{FlagValues, Pattern, Settings, context, contexts_file};
 use crate::encoding::BYTE_ORDER_MARK;
 use crate::files;
 use crate::runtime::exit::Failure;
@@ -11,7 +11,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 /// The limit on the size of the configuration file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The characters that remain of the end of a line.
 const LINE_ENDS: [char; 2] = ['\r', '\n'];
@@ -55,26 +55,20 @@ impl Settings {
     /// # Errors
     /// All problems of the configuration together, with the exit code 78.
     pub fn load(pattern: Pattern, flags: &FlagValues) -> Result<Self, Failure> {
-        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-        let variables: Vec<(String, String)> = std::env::vars_os()
-            .map(|(name, value)| (text(name), text(value)))
-            // The first name in a file of variables can begin with the mark of that file.
-            .map(|(name, value)| (name.replace(BYTE_ORDER_MARK, ""), value))
-            .filter(|(name, _)| name.starts_with("QUORATE_") || name == "RUST_LOG")
-            .collect();
-        let variables: Vec<(&str, &str)> = variables
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()))
-            .collect();
-        Self::load_from(pattern, flags, &variables).map_err(|problems| {
-            Failure::config(match problems.as_slice() {
-                [one] => format!("configuration: {one}"),
-                many => format!(
-                    "the configuration has {} problems:\n  - {}",
-                    many.len(),
-                    many.join("\n  - ")
-                ),
-            })
+        with_environment(|variables| Self::load_from(pattern, flags, variables))
+    }
+
+    /// Like [`Self::load`], for a process that is no client. A server must not take the stores of the context in its user's shell.
+    ///
+    /// # Errors
+    /// Also if a flag names a context.
+    #[doc(hidden)]
+    pub fn load_without_context(pattern: Pattern, flags: &FlagValues) -> Result<Self, Failure> {
+        with_environment(|variables| {
+            let mut problems = Vec::new();
+            let mut given = collect(flags, variables, &mut problems);
+            problems.extend(context::ignore(&mut given).err());
+            Self::checked(pattern, given, problems)
         })
     }
 
@@ -88,37 +82,34 @@ impl Settings {
         variables: &[(&str, &str)],
     ) -> Result<Self, Vec<String>> {
         let mut problems = Vec::new();
-        let mut overrides = Given::new();
-        for (name, value) in variables {
-            match DEFINITIONS.iter().find(|row| row.env == *name) {
-                // An empty variable counts as unset, because Compose passes an empty string for a variable that the user has left
-                // out.
-                Some(_) if value.trim_end_matches(LINE_ENDS).is_empty() => {}
-                Some(row) => {
-                    let origin = Origin::Environment(row.env);
-                    overrides.insert(row.name, ((*value).to_owned(), origin));
-                }
-                None if is_service_link(name) => {}
-                None => problems.push(unknown("environment variable", name, |row| row.env)),
+        let mut given = collect(flags, variables, &mut problems);
+        let entry = context::apply(&mut given, variables).unwrap_or_else(|problem| {
+            problems.push(problem);
+            None
+        });
+        // The problems so far quote the names of variables, which must not change.
+        let adapts = entry.is_some() && problems.is_empty();
+        let mut settings = Self::checked(pattern, given, problems).map_err(|mut problems| {
+            for problem in problems.iter_mut().filter(|_| adapts) {
+                *problem = Self::in_terms_of_context(problem);
+            }
+            problems
+        })?;
+        settings.entry = entry.map(Box::new);
+        Ok(settings)
+    }
+
+    /// Adds the defaults, and parses the values.
+    fn checked(
+        pattern: Pattern,
+        mut given: Given,
+        mut problems: Vec<String>,
+    ) -> Result<Self, Vec<String>> {
+        for row in DEFINITIONS {
+            if let Some(text) = row.default.text(pattern) {
+                given.entry(row.name).or_insert((text, Origin::Default));
             }
         }
-        for (name, value) in flags {
-            overrides.insert(name, (value.clone(), Origin::Flag(name)));
-        }
-        for (name, (value, origin)) in &mut overrides {
-            match without_line_end(value) {
-                Ok(trimmed) => *value = trimmed,
-                Err(problem) => problems.push(format!("{name} (from {origin}): {problem}")),
-            }
-        }
-        let mut given: Given = DEFINITIONS
-            .iter()
-            .filter_map(|row| Some((row.name, (row.default.text(pattern)?, Origin::Default))))
-            .collect();
-        if let Some((path, _)) = overrides.get("config") {
-            read_file(Path::new(path), &mut given, &mut problems);
-        }
-        given.extend(overrides);
         let settings = Self::parse(pattern, given, &mut problems);
         match settings {
             Some(settings) if problems.is_empty() => {
@@ -145,6 +136,66 @@ impl Settings {
                 None => (row, None, &Origin::Default),
             })
     }
+}
+
+/// Calls `load` with the variables of this process, and combines its problems.
+pub(super) fn with_environment<T>(
+    load: impl FnOnce(&[(&str, &str)]) -> Result<T, Vec<String>>,
+) -> Result<T, Failure> {
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    let variables: Vec<(String, String)> = std::env::vars_os()
+        .map(|(name, value)| (text(name), text(value)))
+        // The first name in a file of variables can begin with the mark of that file.
+        .map(|(name, value)| (name.replace(BYTE_ORDER_MARK, ""), value))
+        .filter(|(name, _)| name.starts_with("QUORATE_") || name == "RUST_LOG")
+        .collect();
+    let variables: Vec<(&str, &str)> = variables
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect();
+    load(&variables).map_err(|problems| {
+        Failure::config(match problems.as_slice() {
+            [one] => format!("configuration: {one}"),
+            many => format!(
+                "the configuration has {} problems:\n  - {}",
+                many.len(),
+                many.join("\n  - ")
+            ),
+        })
+    })
+}
+
+/// Returns the values of the configuration file, the variables and the flags.
+fn collect(flags: &FlagValues, variables: &[(&str, &str)], problems: &mut Vec<String>) -> Given {
+    let mut overrides = Given::new();
+    for (name, value) in variables {
+        match DEFINITIONS.iter().find(|row| row.env == *name) {
+            // An empty variable counts as unset, because Compose passes an empty string for a variable that the user has left
+            // out.
+            Some(_) if value.trim_end_matches(LINE_ENDS).is_empty() => {}
+            Some(row) => {
+                let origin = Origin::Environment(row.env);
+                overrides.insert(row.name, ((*value).to_owned(), origin));
+            }
+            None if is_service_link(name) || *name == contexts_file::VARIABLE => {}
+            None => problems.push(unknown("environment variable", name, |row| row.env)),
+        }
+    }
+    for (name, value) in flags {
+        overrides.insert(name, (value.clone(), Origin::Flag(name)));
+    }
+    for (name, (value, origin)) in &mut overrides {
+        match without_line_end(value) {
+            Ok(trimmed) => *value = trimmed,
+            Err(problem) => problems.push(format!("{name} (from {origin}): {problem}")),
+        }
+    }
+    let mut given = Given::new();
+    if let Some((path, _)) = overrides.get("config") {
+        read_file(Path::new(path), &mut given, problems);
+    }
+    given.extend(overrides);
+    given
 }
 
 /// Removes the line end from a variable or a flag. A shell leaves a carriage return there if its script has CRLF line ends.
@@ -200,6 +251,7 @@ fn unknown(what: &str, name: &str, key: fn(&Definition) -> &'static str) -> Stri
         _ => strsim::osa_distance(&name, known),
     };
     let known = DEFINITIONS.iter().map(key).filter(|name| *name != "config");
+    let known = known.chain([contexts_file::VARIABLE]);
     let hint = known.min_by_key(distance).unwrap_or("nothing");
     format!("{what} {name} is not known; did you mean {hint}? (`quorate config show` lists all)")
 }
@@ -239,7 +291,7 @@ fn read_file(path: &Path, given: &mut Given, problems: &mut Vec<String>) {
 
 /// Converts a TOML value to the text that a variable would have: lists are separated by commas, and tables are
 /// written as `key=value`.
-fn to_text(value: &toml::Value) -> Option<String> {
+pub(super) fn to_text(value: &toml::Value) -> Option<String> {
     let items: Vec<String> = match value {
         toml::Value::String(text) => return Some(text.clone()),
         toml::Value::Integer(number) => return Some(number.to_string()),

@@ -8,6 +8,8 @@
 //! Every role accepts every documented variable, so that one ConfigMap serves a whole deployment. An unknown name prevents
 //! the start, because a misspelled setting is more dangerous than a missing one. All problems are reported together.
 
+mod context;
+mod contexts_file;
 mod flags;
 mod load;
 mod table;

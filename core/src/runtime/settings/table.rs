@@ -97,6 +97,7 @@ macro_rules! settings {
             pub pattern: Pattern,
             $($(#[doc = $doc])+ pub $name: $kind,)*
             pub(super) given: Given,
+            pub(super) entry: Option<Box<super::contexts_file::Entry>>,
             pub(crate) tunnel: Option<Box<super::Tunnel>>,
         }
 
@@ -104,7 +105,7 @@ macro_rules! settings {
             /// Parses the values and adds all errors to `problems`.
             pub(super) fn parse(pattern: Pattern, given: Given, problems: &mut Vec<String>) -> Option<Self> {
                 $(let $name: Option<$kind> = load::parse(stringify!($name), &given, problems);)*
-                Some(Self { pattern, $($name: $name?,)* given, tunnel: None })
+                Some(Self { pattern, $($name: $name?,)* given, entry: None, tunnel: None })
             }
         }
     };
@@ -148,6 +149,8 @@ settings! {
     backup_every_ms: u64 { "QUORATE_BACKUP_EVERY_MS" "MS" Fallback::Text("3600000"), SERVE }
     /// number of these backups that are kept
     backup_keep: u32 { "QUORATE_BACKUP_KEEP" "N" Fallback::Text("24"), SERVE }
+    /// name of a cluster in QUORATE_CONTEXTS_FILE or ~/.config/quorate/contexts.toml, whose servers, credentials and stores a client uses
+    context: Option<String> { "QUORATE_CONTEXT" "NAME" Fallback::None, ALL }
     /// API addresses to which sidecars, workers and clients connect; for commands of the work queue also kubernetes://NAMESPACE/RELEASE
     servers: Endpoints { "QUORATE_SERVERS" "URLS"
         Fallback::Of(|p| Some(format!("http://127.0.0.1:{}", p.api_port()))), ALL }

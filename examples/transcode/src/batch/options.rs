@@ -24,7 +24,7 @@ pub struct Options {
     #[arg(index = 2)]
     pub(crate) more: Vec<PathBuf>,
     /// Use all cores of this host instead of a cluster; unfinished films are kept in .quorate/ of this directory
-    #[arg(long, conflicts_with_all = ["servers", "blobs"])]
+    #[arg(long, conflicts_with_all = ["servers", "blobs", "context"])]
     pub(crate) local: bool,
     /// List what would be done, and change nothing
     #[arg(long)]
@@ -88,7 +88,11 @@ impl Options {
 
     /// Shows the warnings of the library, such as those about a full disk or an outage of a bucket.
     pub(super) fn log_problems(&self) -> anyhow::Result<()> {
-        let mut settings = runtime::Settings::load(Pattern::WorkQueue, &self.one.client.values)?;
+        let load = match self.local {
+            true => runtime::Settings::load_without_context,
+            false => runtime::Settings::load,
+        };
+        let mut settings = load(Pattern::WorkQueue, &self.one.client.values)?;
         if !settings.is_set("log") {
             "warn".clone_into(&mut settings.log);
         }

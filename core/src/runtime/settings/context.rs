@@ -1,0 +1,140 @@
+//! Applies a *context*, which is the name of a cluster. It replaces all settings that belong to one cluster, also those that it
+//! leaves out, so that no credential reaches a cluster for which it is not meant. Only flags add to it.
+
+use super::contexts_file::{ContextsFile, Entry, SETTINGS, VARIABLE};
+use super::load::{Given, with_environment};
+use super::{FlagValues, Origin, Pattern, Settings};
+use crate::output::Destination;
+use crate::runtime::exit::Failure;
+use std::cmp::Ordering;
+use std::sync::Once;
+
+impl Settings {
+    /// Returns the names of all contexts.
+    ///
+    /// # Errors
+    /// Their file cannot be used.
+    #[doc(hidden)]
+    pub fn context_names() -> Result<Vec<String>, Failure> {
+        let file = with_environment(|it| ContextsFile::read(it).map_err(|problem| vec![problem]));
+        Ok(file?.names())
+    }
+
+    /// Returns the settings of a context, and the defaults for all others.
+    ///
+    /// # Errors
+    /// The context is missing or invalid.
+    #[doc(hidden)]
+    pub fn of_context(pattern: Pattern, name: &str) -> Result<Self, Failure> {
+        let flags = FlagValues::from([("context", name.to_owned())]);
+        with_environment(|variables| {
+            let file = variables.iter().copied().find(|it| it.0 == VARIABLE);
+            Self::load_from(pattern, &flags, file.as_slice())
+        })
+    }
+
+    /// Returns the context of kubectl, if the context names one.
+    #[doc(hidden)]
+    pub fn kube_context(&self) -> Option<&str> {
+        self.entry.as_ref()?.kube_context.as_deref()
+    }
+
+    /// Returns a variable for the bucket in `blobs`. The bucket of a context gets only the variables of that context.
+    #[doc(hidden)]
+    pub fn blobs_variable(&self, name: &str) -> Option<String> {
+        let Some(own) = self.entry.as_ref().and_then(|it| it.blobs_env.as_ref()) else {
+            return std::env::var(name).ok();
+        };
+        let finds_profile = name == "HOME" && own.contains_key("AWS_PROFILE");
+        let home = || std::env::var(name).ok().filter(|_| finds_profile);
+        own.get(name).cloned().or_else(home)
+    }
+
+    /// Replaces each variable in a message that has no effect on a context with the key that has.
+    #[doc(hidden)]
+    pub fn in_terms_of_context(message: &str) -> String {
+        let is_separator = |it: char| !it.is_ascii_uppercase() && !"_`".contains(it);
+        let words = message.split_inclusive(is_separator).map(|part| {
+            let word = part.trim_end_matches(is_separator);
+            let key = word.trim_matches('`').strip_prefix("QUORATE_");
+            match key.map(str::to_lowercase) {
+                Some(key) if SETTINGS.iter().any(|(name, _)| *name == key) => {
+                    part.replace(word, &format!("the context's `{key}`"))
+                }
+                _ => part.to_owned(),
+            }
+        });
+        words.collect()
+    }
+}
+
+/// Replaces the settings of the cluster with those of the selected context, if there is one. `given` has no defaults yet.
+pub(super) fn apply(
+    given: &mut Given,
+    variables: &[(&str, &str)],
+) -> Result<Option<Entry>, String> {
+    let Some(name) = selected(given)? else {
+        given.remove("context");
+        return Ok(None);
+    };
+    given.retain(|name, (_, origin)| {
+        matches!(origin, Origin::Flag(_)) || SETTINGS.iter().all(|(key, _)| key != name)
+    });
+    let file = ContextsFile::read(variables)?;
+    let mut entry = file.entry(&name)?;
+    if given.contains_key("blobs") {
+        entry.blobs_env = None;
+    }
+    for (key, text) in &entry.settings {
+        let value = (text.clone(), Origin::File(file.path.clone()));
+        given.entry(key).or_insert(value);
+    }
+    Ok(Some(entry))
+}
+
+/// Removes the context for a process that is no client.
+pub(super) fn ignore(given: &mut Given) -> Result<(), String> {
+    match given.remove("context") {
+        Some((_, Origin::Flag(_))) => {
+            Err("this command is no client of a cluster; remove --context".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the name of the context, unless a source with a higher precedence names a cluster by its address.
+fn selected(given: &Given) -> Result<Option<String>, String> {
+    static WARNING: Once = Once::new();
+
+    let Some((name, origin)) = given.get("context") else {
+        return Ok(None);
+    };
+    let addresses = ["store", "servers"].into_iter();
+    let addresses = addresses.filter_map(|key| Some((key, &given.get(key)?.1)));
+    if let Some((key, other)) = addresses.max_by_key(|(_, it)| precedence(it)) {
+        match (precedence(other).cmp(&precedence(origin)), origin) {
+            (Ordering::Greater, _) => return Ok(None),
+            (Ordering::Equal, Origin::Flag(_)) => {
+                return Err(format!(
+                    "--context and --{key} each name a cluster; pass only one of them"
+                ));
+            }
+            (Ordering::Equal, _) => WARNING.call_once(|| {
+                Destination::Stderr.line(format_args!(
+                    "warning: the context {name:?} (from {origin}) overrides {key} (from {other}); remove one of them"
+                ));
+            }),
+            (Ordering::Less, _) => {}
+        }
+    }
+    Ok(Some(name.clone()))
+}
+
+fn precedence(origin: &Origin) -> u8 {
+    match origin {
+        Origin::Default => 0,
+        Origin::File(_) => 1,
+        Origin::Environment(_) => 2,
+        Origin::Flag(_) => 3,
+    }
+}
