@@ -20,7 +20,7 @@ export INPUT
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --target-dir "$(TARGET)" --no-default-features -p transcode
 RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-postgres lint features package install-test deny clean
+.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-move bench-postgres lint features package install-test deny clean
 
 include tests/steps.mk tests/soak.mk
 
@@ -188,6 +188,10 @@ bench-snakemake: ## compare a pipeline run without changes over 2,000 files with
 bench-containers: ## compare a local run in an image with xargs and docker run; BINARIES=DIR uses an existing program
 	$(if $(BINARIES),,$(CARGO) build --release -p quorate)
 	PYTHONPATH=tests/upgrade tests/pipelines/bench_containers.py $(or $(BINARIES),$(TARGET)/release)/quorate --dir $(TARGET)
+
+bench-move: ## compare the move of a queue with enqueuing its jobs; BINARIES=DIR uses an existing program
+	$(if $(BINARIES),,$(CARGO) build --release -p quorate)
+	PYTHONPATH=tests/upgrade tests/sites/bench_move.py $(or $(BINARIES),$(TARGET)/release)/quorate --dir $(TARGET)
 
 bench-postgres: ## compare the work queue on a private PostgreSQL with a job table, and kill its owner; BINARIES=DIR uses existing programs
 	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-bench)

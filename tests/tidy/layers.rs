@@ -31,6 +31,7 @@ const WORK_QUEUE: &[&[&str]] = &[
     &["messaging"],
     &["node"],
     &["queue"],
+    &["moving"],
     &["local"],
     &["worker"],
     &["pipeline"],

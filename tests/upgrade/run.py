@@ -32,10 +32,17 @@ def test_python_package(_stack: ExitStack, _directory: Path, old: Build, present
     print("ok: the tests of the released Python package", flush=True)
 
 
+def test_move(_stack: ExitStack, _directory: Path, old: Build, present: Path) -> None:
+    """Moves queues from a cluster of the release, and back."""
+    command = [sys.executable, str(ROOT / "tests/sites/moves.py"), str(present), "--old", str(old.quorate)]
+    subprocess.run(command, env={**ENVIRONMENT, "PYTHONPATH": str(HERE)}, check=True)
+
+
 SCENARIOS: dict[str, Callable[[ExitStack, Path, Build, Path], None]] = {
     "raft": rolling.test,
     "postgres": postgres.test,
     "python": test_python_package,
+    "move": test_move,
     "backlog": lambda stack, work, old, present: backlog.test(stack, work, old.quorate, present),
     "migration": lambda stack, work, old, present: migration.test(stack, work, old.quorate, present),
 }

@@ -9,10 +9,10 @@
 //! - **Readers trust a list**, because only this module can write one. REST refuses names that begin with an underscore, and the
 //!   files of commands and uploads are in other directories.
 
-use crate::blobs::{BlobError, Blobs, Content, OWN, Source, is_value_or_command_result};
+use crate::blobs::{BlobError, Blobs, Content, OWN, Source, file_name, is_value_or_command_result};
 use crate::check;
 use crate::machine::{Blob, Folder, limits};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use quorate_core::error::Error;
 use quorate_core::text::hex;
 use sha2::{Digest as _, Sha256};
@@ -116,6 +116,13 @@ impl FileList {
         Ok(Self { dir, files, value })
     }
 
+    /// Returns a list in a directory that has one of the forms which [`FileList::new`] chooses.
+    #[cfg(all(feature = "agent", feature = "server"))]
+    pub(crate) fn at(dir: String, files: Vec<Blob>) -> Self {
+        let value = None;
+        Self { dir, files, value }
+    }
+
     /// Returns the directory of the list, if that belongs to an attempt.
     #[cfg(feature = "server")]
     pub(crate) fn attempt_dir(&self) -> Option<&str> {
@@ -136,7 +143,8 @@ impl FileList {
     pub(crate) async fn store(mut self, blobs: &Blobs) -> Result<Vec<Blob>, BlobError> {
         let mut copies = Vec::new();
         for (index, file) in self.files_elsewhere() {
-            copies.push(copy(blobs, &self.dir, index, file.clone()));
+            let copy = copy(blobs, blobs, &self.dir, index, file.clone());
+            copies.push(copy.map_ok(move |copy| (index, copy)));
         }
         let copies = stream::iter(copies).buffered(TRANSFERS_MAX);
         for (index, copy) in copies.try_collect::<Vec<_>>().await? {
@@ -159,13 +167,14 @@ impl FileList {
 }
 
 /// Copies a file to `DIR/INDEX/NAME`. The files of a tree are copied to a new tree in the same folder instead.
-async fn copy(
-    blobs: &Blobs,
+pub(crate) async fn copy(
+    from: &Blobs,
+    to: &Blobs,
     dir: &str,
     index: usize,
     file: Blob,
-) -> Result<(usize, Blob), BlobError> {
-    let name = file.uri.rsplit('/').next().unwrap_or_default();
+) -> Result<Blob, BlobError> {
+    let name = file_name(&file.uri);
     let name = match (tree_path(&file.uri), dir.rsplit_once(".files/")) {
         (Some((tree, path)), Some((attempt, unique))) => {
             let hash = Sha256::new()
@@ -176,9 +185,9 @@ async fn copy(
         }
         _ => format!("{dir}/{index}/{name}"),
     };
-    let Content { size, stream } = blobs.read(&file.uri).await?;
+    let Content { size, stream } = from.read(&file.uri).await?;
     let source = Source::new(stream, Some(size)).expecting(file);
-    Ok((index, blobs.write(&name, source).await?))
+    to.write(&name, source).await
 }
 
 /// Like [`Blobs::expand`], but needs a store only if there is a list.

@@ -58,6 +58,9 @@ pub mod client;
 pub mod local;
 #[doc(hidden)]
 pub mod machine;
+#[cfg(all(feature = "agent", feature = "server"))]
+#[doc(hidden)]
+pub mod moving;
 #[cfg(feature = "node")]
 #[doc(hidden)]
 pub mod node;

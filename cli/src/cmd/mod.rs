@@ -19,6 +19,7 @@ mod jobs;
 mod kubernetes;
 mod man;
 mod members;
+mod move_queue;
 mod outputs;
 mod pipeline;
 mod queue;

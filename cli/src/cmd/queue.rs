@@ -20,7 +20,7 @@ use std::time::Duration;
 /// Maximum time to find out whether a queue exists.
 const QUEUE_CHECK_MAX: Duration = Duration::from_secs(1);
 
-/// Show and configure queues, pause, drain, purge, redrive, follow their events
+/// Show and configure queues, pause, drain, purge, redrive, move, follow their events
 #[derive(Debug, Args)]
 pub(crate) struct Queue {
     #[command(subcommand)]
@@ -80,6 +80,11 @@ enum Command {
   quorate queue redrive transcode --error-contains timeout --rate 10
   quorate queue redrive dead-letters --state ready --to transcode --dry-run")]
     Redrive(Box<RedriveOptions>),
+    /// Move the waiting jobs, their files and the settings to another cluster; the queue stays paused here
+    #[command(after_help = "Examples:
+  quorate queue move transcode --context east --to-context west --dry-run
+  quorate queue move transcode --context east --to-context west --follow")]
+    Move(super::move_queue::Options),
     /// Print each change of the state of a job, until Ctrl-C
     #[command(after_help = "Example:\n  quorate queue events transcode -o json")]
     Events {
@@ -215,7 +220,8 @@ impl Queue {
         if let Command::List { all_contexts: true } = self.command {
             return crate::contexts::queues::list(&self.client, output).await;
         }
-        let client = &connect::queue(&self.client)?;
+        let settings = connect::settings(&self.client)?;
+        let client = &connect::queue_of(&settings)?;
         let queue = match self.command {
             Command::List { .. } => {
                 let queues = client.queues().await?;
@@ -268,6 +274,7 @@ impl Queue {
                 }
                 return output.print(&redriven);
             }
+            Command::Move(options) => return Box::pin(options.run(settings, output)).await,
             Command::Events { one, after } => {
                 return print_events(client.events(&one.queue, after).await?, output).await;
             }

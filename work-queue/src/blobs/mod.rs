@@ -381,11 +381,23 @@ impl Blobs {
         self.store.read_from(&self.resolve(uri)?, offset).await
     }
 
+    /// Returns the content of a blob for a write to another store. It is requested with its first chunk.
+    #[cfg(all(feature = "agent", feature = "server"))]
+    pub(crate) fn source(&self, blob: &Blob) -> Source {
+        let (blobs, uri) = (self.clone(), Arc::clone(&blob.uri));
+        let content = stream::once(async move { blobs.read(&uri).await.map(|it| it.stream) });
+        Source::new(content.try_flatten().boxed(), Some(blob.size))
+    }
+
+    /// Returns the size of a blob in bytes.
+    pub(crate) async fn size(&self, uri: &str) -> Result<u64, BlobError> {
+        self.store.size(&self.resolve(uri)?).await
+    }
+
     /// Whether the store has a file with the name and the size of a reference. Its content is not read.
     #[doc(hidden)]
     pub async fn contains(&self, blob: &Blob) -> Result<bool, BlobError> {
-        let size = async { self.store.size(&self.resolve(&blob.uri)?).await };
-        match size.await {
+        match self.size(&blob.uri).await {
             Ok(size) => Ok(size == blob.size),
             Err(
                 BlobError::Missing { .. } | BlobError::Special(_) | BlobError::Elsewhere { .. },
@@ -556,6 +568,13 @@ pub(crate) fn is_url(uri: &str) -> bool {
         uri.split_once("://"),
         Some(("file" | "s3" | "gs" | "az", _))
     )
+}
+
+/// Returns the last segment of a reference, without the escapes of a URL.
+pub(crate) fn file_name(uri: &str) -> String {
+    let path = url_path(uri);
+    let path = path.as_deref().unwrap_or(Path::new(uri)).to_string_lossy();
+    path.rsplit('/').next().unwrap_or_default().to_owned()
 }
 
 /// Returns the path in the URL `file:///path`, in which any character may be escaped as `%XX`. A general parser of URLs would

@@ -187,7 +187,7 @@ impl Queue {
     }
 
     /// Finds or stores the content that `blob` describes, like [`Queue::store_shared`].
-    async fn store_hashed(
+    pub(crate) async fn store_hashed(
         &self,
         blobs: &Blobs,
         kind: &str,
@@ -206,6 +206,11 @@ impl Queue {
         if is_stored {
             blob.uri = uri.into();
             return Ok(blob);
+        }
+        #[cfg(feature = "server")]
+        if let Some(remote) = blobs.remote() {
+            blob.uri = uri.into();
+            return Box::pin(remote.upload_value(blob, open()?)).await;
         }
         blobs.write(&uri, open()?.expecting(blob)).await
     }

@@ -44,7 +44,7 @@ pub fn requests(jobs: impl IntoIterator<Item = NewJob>) -> impl Iterator<Item = 
 }
 
 /// Splits items into requests. `bytes` returns the size of the job of an item.
-pub(super) fn split<T>(
+pub(crate) fn split<T>(
     items: impl IntoIterator<Item = T>,
     bytes: fn(&T) -> usize,
 ) -> impl Iterator<Item = Vec<T>> {

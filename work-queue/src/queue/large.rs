@@ -128,7 +128,7 @@ pub(crate) fn load_failure(error: Error) -> Failure {
 }
 
 /// Converts an error of the blob store. Such a failure never changes the queue, so a retry is safe.
-pub(super) fn store_error(error: BlobError) -> Error {
+pub(crate) fn store_error(error: BlobError) -> Error {
     let detail = error.to_string();
     match error {
         BlobError::Request(error) => error,

@@ -7,8 +7,8 @@ pub(crate) mod bulk;
 pub(crate) mod cleanup;
 mod events;
 pub(crate) mod files;
-mod jobs;
-mod large;
+pub(crate) mod jobs;
+pub(crate) mod large;
 mod pipelines;
 mod producer;
 mod results;
@@ -248,7 +248,7 @@ impl Queue {
         self.execute(command).await?.done()
     }
 
-    async fn query(&self, query: Query) -> Result<Answer, Error> {
+    pub(crate) async fn query(&self, query: Query) -> Result<Answer, Error> {
         let (operation, caller) = (query.operation(), with_timeout(self.timeout));
         let request = self.service.query(&caller, query);
         self.call(operation, Kind::Rejected, request).await

@@ -14,6 +14,9 @@ const SERVICES: &str =
 const STREAMS: &str =
     "queue events,jobs watch,jobs events,batch watch,pipeline watch,election watch";
 
+/// This needs a second cluster. `tests/sites/moves.py` reads its document.
+const TWO_CLUSTERS: &str = "queue move";
+
 /// Runs commands in one directory, and records which have printed a document.
 struct Session {
     dev: Dev,
@@ -280,7 +283,7 @@ fn each_command_prints_one_json_document() {
     assert_eq!(
         unchecked,
         BTreeSet::from_iter(
-            [SERVICES, STREAMS, HOOKS, IN_STORE]
+            [SERVICES, STREAMS, HOOKS, IN_STORE, TWO_CLUSTERS]
                 .into_iter()
                 .flat_map(|it| it.split(','))
         )

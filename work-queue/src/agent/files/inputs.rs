@@ -2,14 +2,13 @@
 
 use super::io_failure;
 use crate::agent::workdir::INPUT;
-use crate::blobs::{BlobError, Blobs, is_value_or_command_result, url_path};
+use crate::blobs::{BlobError, Blobs, file_name, is_value_or_command_result};
 use crate::dir::Dir;
 use crate::file_list::{TRANSFERS_MAX, tree_path};
 use crate::machine::{Blob, Failure};
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 /// Maximum length of a file name on Linux.
 const NAME_BYTES_MAX: usize = 255;
@@ -110,11 +109,8 @@ fn indexed(index: Option<u32>, name: String) -> String {
 /// Returns the file name of an input, which is the last segment of its name in the blob store. If that name is already taken, it
 /// is prefixed with `index`.
 fn input_name(uri: &str, index: usize, taken: &mut BTreeSet<String>) -> String {
-    let path = url_path(uri);
-    let path = path.as_deref().unwrap_or(Path::new(uri)).to_string_lossy();
-    let segment = path.rsplit('/').next().unwrap_or_default();
     // A file name cannot contain NUL. The blob store rejects such a reference later.
-    let plain = segment.replace('\0', "");
+    let plain = file_name(uri).replace('\0', "");
     let mut prefix = index.to_string();
     let plain = match plain.as_str() {
         "" | "." | ".." => prefix.clone(),

@@ -18,7 +18,10 @@ struct Download {
 }
 
 async fn request(remote: &Remote, name: &str, offset: u64) -> Result<Reply, Error> {
-    let path = format!("{}?offset={offset}", path_of(name));
+    let path = match offset {
+        0 => path_of(name),
+        _ => format!("{}?offset={offset}", path_of(name)),
+    };
     remote.get(Method::GET, &path, Retries::long()).await
 }
 

@@ -87,6 +87,17 @@ impl Remote {
         }
     }
 
+    /// Stores a large payload under the name in `copy`, with one try.
+    pub(crate) async fn upload_value(&self, copy: Blob, source: Source) -> Result<Blob, BlobError> {
+        match self
+            .put(&copy, source.expecting(copy.clone()), IDLE_MAX)
+            .await
+        {
+            Err(BlobError::Request(error)) => Err(self.upload_error(error)),
+            sent => sent.map(|()| copy),
+        }
+    }
+
     /// Sends a file once. Each failure other than one of the file is a [`BlobError::Request`].
     async fn put(&self, copy: &Blob, source: Source, idle_max: Duration) -> Result<(), BlobError> {
         let (sender, receiver) = mpsc::channel::<Bytes>(1);

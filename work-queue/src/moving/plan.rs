@@ -1,0 +1,313 @@
+//! Examines a move before anything changes. It is also the dry run.
+
+use super::delivery::Delivery;
+use super::files::FileCopier;
+use super::job::JobCopy;
+use super::page::Page;
+use super::settings::{self, TargetQueue};
+use super::{Bug, Cluster, LATE, Move, Totals, obstacles};
+use crate::check;
+use crate::machine::{Command, JobView, QueueView, Rule, limits};
+use quorate_core::clock;
+use quorate_core::error::{Code, Error};
+use quorate_core::planted::is_active;
+use quorate_core::text::count;
+use quorate_core::types::{LogTime, Name};
+use tokio::time::Instant;
+
+/// The approximate memory of a copy and its mark in the target, in addition to its texts. `make bench-move` shows the sum.
+const COPY_MEMORY: u64 = 750;
+
+/// A move that nothing prevents.
+#[derive(Debug)]
+pub struct Plan {
+    /// What the move would do.
+    pub totals: Totals,
+    /// The number of jobs that run in the source.
+    pub running: u64,
+    /// What the operator must know or do.
+    pub warnings: Vec<String>,
+    source: Cluster,
+    target: Cluster,
+    source_id: String,
+    queue: QueueView,
+    /// The queue in the target, and then its dead-letter queues.
+    chain: Vec<TargetQueue>,
+    files: FileCopier,
+    first_with_files: Option<JobView>,
+}
+
+/// What the waiting jobs have in total.
+#[derive(Default)]
+struct Survey {
+    /// The size of their copies.
+    bytes: u64,
+    /// The number of those that have had an attempt.
+    begun: u64,
+    /// The number of those that came from another queue, such as dead letters.
+    with_origin: u64,
+    /// The memory that their copies need, in bytes.
+    memory: u64,
+    /// Whether one may have a copy that the target no longer recognizes.
+    is_late: bool,
+}
+
+async fn id_of(cluster: &Cluster) -> Result<String, Error> {
+    let view = cluster.named(cluster.client.blob_store().await)?;
+    Ok(view.cluster_id.to_string())
+}
+
+/// Whether a job has waited in a paused queue for so long that the target may have forgotten its copy.
+pub(super) fn is_late(job: &JobView, now: LogTime) -> bool {
+    let mut pauses = job.waiting.iter().filter(|it| it.rule == Rule::Paused);
+    pauses.any(|it| now.saturating_ms_since(it.since.max(job.enqueued)) >= crate::millis(LATE))
+}
+
+impl Plan {
+    /// Reads all waiting jobs of a queue, and changes nothing. `progress` receives the number of those that were read, and of all.
+    pub async fn new(
+        queue: &Name,
+        source: Cluster,
+        target: Cluster,
+        progress: impl FnMut(u64, u64),
+    ) -> Result<Self, Error> {
+        let source_id = id_of(&source).await?;
+        ensure!(
+            source_id != id_of(&target).await?,
+            NotEmpty,
+            "{} and {} are the same cluster, with the ID {source_id}; name another one, or use `quorate queue redrive --to`",
+            source.name,
+            target.name
+        );
+        let queue = source.named(source.client.inspect(queue.as_str()).await)?;
+        obstacles::of_queue(&queue)?;
+        obstacles::search(&source, &queue.name).await?;
+        // The client learns the machine level from this request.
+        target.named(target.client.service().cluster().await)?;
+        let mut warnings = Vec::new();
+        let mut plan = Self {
+            chain: settings::choose(&source, &target, &queue, &mut warnings).await?,
+            files: FileCopier::new(source.clone(), target.clone()),
+            first_with_files: None,
+            totals: Totals::default(),
+            running: queue.counts.leased,
+            warnings,
+            source,
+            target,
+            source_id,
+            queue,
+        };
+        let survey = Box::pin(plan.survey(progress)).await?;
+        plan.check_target(&survey)?;
+        plan.check_memory(survey.memory)?;
+        plan.warn_of_jobs(&survey);
+        plan.warn_of_source().await?;
+        Ok(plan)
+    }
+
+    /// Configures the target, and pauses the source.
+    pub async fn start(mut self) -> Result<Move, Error> {
+        let (source, target, queue) = (self.source, self.target, self.queue.name);
+        // These two steps also show that the caller may write to the target, before the work in the source stops.
+        Box::pin(self.files.copy_next(self.first_with_files.as_slice())).await?;
+        for it in self.chain.iter().rev() {
+            if it.name == queue || !it.has_settings() {
+                let configured = target
+                    .client
+                    .configure(it.name.as_str(), it.settings.clone());
+                target.named(configured.await)?;
+            }
+        }
+        if !is_active(Bug::SourceNotPaused) {
+            source.named(source.client.pause(queue.as_str()).await)?;
+        }
+        Ok(Move {
+            delivery: Delivery {
+                target,
+                queue: queue.clone(),
+                is_new: self.chain[0].existing.is_none(),
+            },
+            queue,
+            source,
+            source_id: self.source_id,
+            files: self.files,
+            arrived: Vec::new(),
+            page_len: limits::PAGE_MAX,
+            next_search: Instant::now(),
+            dead: self.queue.counts.dead,
+            totals: Totals {
+                waiting: self.totals.jobs,
+                ..Totals::default()
+            },
+        })
+    }
+
+    async fn survey(&mut self, mut progress: impl FnMut(u64, u64)) -> Result<Survey, Error> {
+        let (mut survey, mut after) = (Survey::default(), None);
+        let (now, all) = (LogTime(clock::wall_ms()), self.queue.counts.unfinished());
+        loop {
+            let page = Page::read(&self.source, &self.queue.name, after, limits::PAGE_MAX).await?;
+            for view in &page.jobs {
+                obstacles::of_job(view)?;
+                let copy = JobCopy::new(&self.source_id, view, view.job.inputs.clone(), now);
+                self.totals.jobs += 1;
+                self.totals.jobs_with_files += u64::from(!view.job.inputs.is_empty());
+                survey.bytes += copy.job.bytes() as u64;
+                survey.begun += u64::from(!view.attempts.is_empty());
+                survey.with_origin += u64::from(view.origin.is_some());
+                survey.memory += COPY_MEMORY + (copy.job.bytes() - copy.job.payload.len()) as u64;
+                if self.first_with_files.is_none() && !view.job.inputs.is_empty() {
+                    self.first_with_files = Some(view.clone());
+                }
+                survey.is_late |= is_late(view, now);
+                let (queue, jobs) = (self.queue.name.clone(), vec![copy.job]);
+                self.check_level(Command::Enqueue { queue, jobs })?;
+            }
+            self.files.check(&page.jobs).await?;
+            progress(self.totals.jobs, all);
+            after = page.next;
+            // Producers may add jobs faster than they are read.
+            if after.is_none() || self.totals.jobs > all {
+                return Ok(survey);
+            }
+        }
+    }
+
+    fn check_level(&self, mut command: Command) -> Result<(), Error> {
+        match self.target.client.service().known_level() {
+            0 => Ok(()),
+            level => self.target.named(check::at_level(&mut command, level)),
+        }
+    }
+
+    fn check_target(&self, survey: &Survey) -> Result<(), Error> {
+        for it in &self.chain {
+            let (queue, settings) = (it.name.clone(), it.settings.clone().into());
+            self.check_level(Command::Configure { queue, settings })?;
+        }
+        let TargetQueue {
+            name,
+            settings,
+            existing,
+        } = &self.chain[0];
+        let to = &self.target.name;
+        ensure!(
+            existing.as_ref().is_none_or(|it| !it.draining),
+            NotEmpty,
+            "queue {name} is draining in {to}; end that with `quorate queue resume {name} --context {to}`"
+        );
+        let owner = if self.chain[0].has_settings() {
+            to
+        } else {
+            &self.source.name
+        };
+        // After an interruption, some jobs are in both clusters, and would count twice.
+        let held = existing.as_ref().filter(|_| !self.queue.paused);
+        let jobs = self.totals.jobs + held.map_or(0, |it| it.counts.unfinished() + it.held_dead);
+        let bytes = survey.bytes + held.map_or(0, |it| it.bytes);
+        for (what, needed, max) in [
+            ("jobs", jobs, settings.max_jobs),
+            ("bytes", bytes, settings.max_bytes),
+        ] {
+            ensure!(
+                needed <= max,
+                NotEmpty,
+                "queue {name} would contain {needed} {what} in {to}, but its limit is {max}; raise it with \
+                 `quorate queue set {name} --max-{what} N --context {owner}`"
+            );
+        }
+        Ok(())
+    }
+
+    fn check_memory(&mut self, needed: u64) -> Result<(), Error> {
+        let (to, (used, max)) = (
+            &self.target.name,
+            self.target.memory.unwrap_or((0, u64::MAX)),
+        );
+        let need = format!(
+            "the jobs need about {} MiB of memory in {to}",
+            needed.div_ceil(1 << 20)
+        );
+        ensure!(
+            needed <= max,
+            NotEmpty,
+            "{need}, whose state may use {} MiB; give its nodes more memory, or drain the queue first",
+            max >> 20
+        );
+        // The target can free the memory of its finished jobs.
+        if used + needed > max {
+            self.warnings.push(format!(
+                "{need}, which has {} MiB left; it may reject new jobs of all queues until it has room",
+                max.saturating_sub(used) >> 20
+            ));
+        }
+        Ok(())
+    }
+
+    fn warn_of_jobs(&mut self, survey: &Survey) {
+        let (name, from, to) = (&self.queue.name, &self.source.name, &self.target.name);
+        let existing = self.chain[0].existing.as_ref();
+        let mut warn = |applies: bool, text: String| self.warnings.extend(applies.then_some(text));
+        warn(
+            survey.is_late && existing.is_some(),
+            format!(
+                "queue {name} has been paused in {from} for about an hour or more; if a move was interrupted then, its last page \
+                 of up to {} jobs can run twice",
+                limits::PAGE_MAX
+            ),
+        );
+        warn(
+            existing.is_some_and(|it| it.paused),
+            format!(
+                "queue {name} is paused in {to}; start it with `quorate queue resume {name} --context {to}`"
+            ),
+        );
+        warn(
+            survey.begun > 0,
+            format!(
+                "the attempts and checkpoints of {} stay in {from}, so the work starts from the beginning",
+                count(survey.begun, "job")
+            ),
+        );
+        warn(
+            survey.with_origin > 0,
+            format!(
+                "the origin and the last error of {} from other queues stay in {from}",
+                count(survey.with_origin, "job")
+            ),
+        );
+        warn(
+            self.queue.held_dead > 0,
+            format!(
+                "{from} keeps {}; to move dead jobs, run `quorate queue redrive {name} --context {from}`, and move the queue again",
+                count(self.queue.held_dead, "dead job")
+            ),
+        );
+        if let Some(uri) = &self.files.outside {
+            self.warnings.push(format!(
+                "files outside the blob store, such as {uri}, are not copied; the workers of {to} need access to them"
+            ));
+        }
+    }
+
+    async fn warn_of_source(&mut self) -> Result<(), Error> {
+        let (source, from, to) = (&self.source, &self.source.name, &self.target.name);
+        for view in source.named(source.client.schedules().await)? {
+            if view.schedule.queue == self.queue.name && !view.schedule.paused {
+                self.warnings.push(format!(
+                    "schedule {} still enqueues jobs in {from}; delete it there, and set it in {to}",
+                    view.name
+                ));
+            }
+        }
+        // Lists omit what the caller may not read. Only a role for all names covers one that nobody uses.
+        let unused = source.client.inspect("0.any-queue").await;
+        if unused.is_err_and(|error| error.code == Code::Forbidden) {
+            self.warnings.push(format!(
+                "you may not read all queues of {from}, so jobs of others that depend on a moved job are not found, and would die; \
+                 check with the role reader for *"
+            ));
+        }
+        Ok(())
+    }
+}
