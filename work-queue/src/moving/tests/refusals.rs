@@ -34,7 +34,7 @@ async fn work_that_refers_to_ids_is_refused_before_anything_changes() {
         batch.cancel().await.unwrap();
     }
 
-    let stages = "[[stages]]\nname = 'a'\n[[stages]]\nname = 'b'\nqueue = 'q'";
+    let stages = "[[stages]]\nname = 'a'\n[[stages]]\nname = 'b'\nfrom = ['a']\nqueue = 'q'";
     client
         .put_pipeline("p", PipelineSpec::from_toml(stages).unwrap())
         .await
