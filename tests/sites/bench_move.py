@@ -25,7 +25,7 @@ CASES = [
 def state_bytes(server: Server) -> float:
     # The gauge lags behind the state.
     time.sleep(2)
-    [value] = re.findall(rb"^quorate_state_bytes\S* (\S+)$", send(server.ops, "GET /metrics")[1], re.MULTILINE)
+    [value] = re.findall(rb"^quorate_state_bytes\b\S* (\S+)$", send(server.ops, "GET /metrics")[1], re.MULTILINE)
     return float(value)
 
 

@@ -80,7 +80,7 @@ def split(fleet: Fleet, east: Server) -> None:
     fleet.run("submit reports --batch --glob '*.mp4' --context east-direct")
     fleet.run("schedule set digest --cron @yearly --queue mail --context east")
     [job] = east.list_all("/v1/queues/reports/jobs")
-    assert "quorate batch cancel" in fleet.run("queue move reports --context east --to-context west", 1).stderr
+    assert "east batch cancel" in fleet.run("queue move reports --context east --to-context west", 1).stderr
     for line in commands("Split"):
         fleet.run(line)
         if line.startswith("cluster restore"):

@@ -37,7 +37,7 @@ pub(super) struct Options {
     /// Also move the jobs that arrive later, until Ctrl-C
     #[arg(long)]
     follow: bool,
-    /// Only check that the queue can move, and count its jobs
+    /// Only count the jobs, and look for what cannot move; the right to write is not checked
     #[arg(long)]
     dry_run: bool,
 }
@@ -50,6 +50,7 @@ impl Options {
         let to = Connection::of_context(&self.to_context)?;
         let source = Box::pin(source(&from, Connection::of_cluster(settings)?)).await?;
         let target = Box::pin(target(&self.to_context, to)).await?;
+        let failure = |error, state: &str| failure(self.with_context(error, &from), state);
         let mut screen = Screen::new(output);
         let progress = |read, all| screen.show(read, all, "checked");
         let plan = Box::pin(Plan::new(&self.queue, source, target, progress)).await;
@@ -66,8 +67,8 @@ impl Options {
         self.warn_of_jobs(&from, totals, &mut screen);
         if let Err(error) = outcome {
             let state = format!(
-                "The move has stopped after {}, and none is lost. Queue {queue} stays paused in {from} until `quorate queue resume`. \
-                 Repeat the move within an hour, so that no job runs twice.",
+                "The move has stopped after {}, and none is lost. Queue {queue} stays paused in {from}. \
+                 Repeat the move within an hour. If you resume the queue instead, the last page of jobs can run twice.",
                 count(totals.jobs, "job")
             );
             return Err(failure(error, &state));
@@ -79,6 +80,21 @@ impl Options {
             ));
         }
         self.report(&from, totals, 0, &screen, output)
+    }
+
+    /// Adds the context to the command in a remedy, because the same ID can mean other work in the default cluster.
+    fn with_context(&self, mut error: Error, from: &str) -> Error {
+        let to = self.to_context.as_str();
+        let context = if error.detail.split(": ").any(|part| part == to) {
+            to
+        } else {
+            from
+        };
+        if !error.detail.contains("--context") {
+            let command = format!("`quorate --context {context} ");
+            error.detail = error.detail.replace("`quorate ", &command);
+        }
+        error
     }
 
     async fn steps(

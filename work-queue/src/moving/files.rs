@@ -161,7 +161,12 @@ impl FileCopier {
             true => from.source(&file).finish(name).await?,
             false => file.clone(),
         };
-        Box::pin(client.store_hashed(to, kind, name, content, open)).await
+        match Box::pin(client.store_hashed(to, kind, name, content, open)).await {
+            Err(BlobError::Request(error)) => {
+                self.target.named(Err(error)).map_err(BlobError::Request)
+            }
+            stored => stored,
+        }
     }
 
     async fn copy_list(&self, files: Vec<Blob>) -> Result<Blob, BlobError> {
@@ -264,7 +269,7 @@ fn failure(job: JobId, error: BlobError) -> Error {
     let mut error = match error {
         BlobError::Missing { .. } | BlobError::Damaged { .. } | BlobError::Elsewhere { .. } => {
             Error::not_found(format!(
-                "{error}; check `blobs` in the context, restore the file, or run `quorate jobs cancel {job}`"
+                "{error}; check `blobs` in the context of the source, restore the file, or run `quorate jobs cancel {job}`"
             ))
         }
         BlobError::Rejected { .. } => Error::new(Code::Forbidden, error.to_string()),
