@@ -16,7 +16,7 @@ use quorate_core::types::{LogTime, Name};
 use tokio::time::Instant;
 
 /// The approximate memory of a copy and its mark in the target, in addition to its texts. `make bench-move` shows the sum.
-const COPY_MEMORY: u64 = 750;
+const COPY_MEMORY: u64 = 990;
 
 /// A move that nothing prevents.
 #[derive(Debug)]
