@@ -16,7 +16,7 @@ async fn jobs_keep_their_options_and_their_order_across_pages() {
     full.clone().enqueue().await.unwrap();
     let rest = (1..2_200).map(|number| match number % 700 {
         0 => job(number).dedupe_key(&number.to_string()),
-        ..9 => job(number).delay(HOUR),
+        1..9 => job(number).delay(HOUR),
         _ => job(number),
     });
     for jobs in crate::queue::requests(rest.map(|it| it.build().unwrap())) {
