@@ -155,7 +155,7 @@ impl Options {
             screen.warn(&format!(
                 "{to} got {jobs} before an interruption, and no longer stores the outcome; if you have purged the queue there, \
                  enqueue the cancelled jobs of {from} again"
-));
+            ));
         }
         if totals.merged > 0 {
             let jobs = count(totals.merged, "job");
