@@ -3,6 +3,7 @@
 //! Scripts read `-o json` or `-o yaml`, whose fields are those of the REST API. Tables are human-readable and may
 //! change.
 
+use crate::contexts::advice;
 use crate::errors::{Failure, Outcome};
 use crate::table::Table;
 use clap::ValueEnum;
@@ -125,7 +126,8 @@ impl Output {
     /// Prints a note if stderr is a terminal.
     pub(crate) fn note(self, text: impl std::fmt::Display) {
         if self.notes {
-            let _ = writeln!(io::stderr(), "{}", printable(&text.to_string()));
+            let text = advice::for_command(&text.to_string());
+            let _ = writeln!(io::stderr(), "{}", printable(&text));
         }
     }
 
@@ -133,7 +135,7 @@ impl Output {
     /// and must not stall.
     pub(crate) fn status(self, text: impl std::fmt::Display) {
         if self.notes {
-            Destination::Stderr.line(printable(&text.to_string()));
+            Destination::Stderr.line(printable(&advice::for_command(&text.to_string())));
         }
     }
 }

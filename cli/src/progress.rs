@@ -1,5 +1,6 @@
 //! Commands that watch a job, a batch, a run or a queue, and their progress bars.
 
+use crate::contexts::advice;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Output, Render};
 use crate::view::{bar_line, details, title, total};
@@ -217,13 +218,14 @@ async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView) -> String {
         }
     }
     let remedy = "`quorate jobs retry JOB` runs a dead job again";
-    match view.state {
+    let remedy = match view.state {
         BatchState::Held => {
-            format!("{lines}{remedy}, and `quorate jobs skip JOB` continues without it\n")
+            format!("{remedy}, and `quorate jobs skip JOB` continues without it\n")
         }
-        BatchState::Dead => format!("{lines}{remedy}\n"),
-        _ => lines,
-    }
+        BatchState::Dead => format!("{remedy}\n"),
+        _ => return lines,
+    };
+    lines + &advice::for_command(&remedy)
 }
 
 /// Watches a job. The bar shows the progress that its worker reports.

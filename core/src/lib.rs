@@ -28,6 +28,8 @@ pub mod runtime;
 pub use hooks::next_level;
 pub use hooks::planted;
 #[doc(hidden)]
+pub use host::buckets;
+#[doc(hidden)]
 pub use host::encoding;
 #[cfg(any(feature = "replica", feature = "server"))]
 use host::memory;

@@ -142,8 +142,9 @@ impl From<RestoreError> for Failure {
 
 impl Snapshot {
     pub(super) async fn run(self, output: Output) -> Outcome {
-        let bucket = BucketLocation::open(&self.to.0).map_err(Failure::config)?;
+        // This selects the context, which may have the credentials for the bucket.
         let cluster = connect::cluster(&self.client)?;
+        let bucket = BucketLocation::open(&self.to.0).map_err(Failure::config)?;
         let chunks = cluster.backup(&Principal::anonymous()).await?;
         // A signal truncates the backup, which removes its temporary file or its parts.
         let signal = Shutdown::on_signals().map_err(cannot_start)?.token();

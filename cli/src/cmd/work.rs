@@ -204,11 +204,6 @@ impl WorkerOptions {
             let provides = self.provides.join(" ").parse()?;
             let mut config = self.config(agent::Config::new(name, task), settings);
             config.provides = provides;
-            if settings.context.is_some()
-                && let Some(blobs) = connect::blobs(settings)?
-            {
-                agent::Config::use_blobs(blobs);
-            }
             let logs = Logs::new(config.slots);
             let adapters = start_adapters(settings, &mut config, &logs).await?;
             let spec = adapters.attach(ContainerSpec::new(Pattern::WorkQueue, "work", VERSION));

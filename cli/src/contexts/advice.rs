@@ -6,20 +6,24 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 /// The commands that remedies name, and that take `--context`.
-const COMMANDS: [&str; 15] = [
+const COMMANDS: [&str; 19] = [
     "batch",
     "blobs",
     "cluster add",
+    "cluster promote",
     "cluster remove",
     "cluster replace",
     "cluster snapshot",
     "cluster status",
     "cluster upgrade",
+    "doctor",
     "election",
     "jobs",
     "pipeline",
     "queue",
     "schedule",
+    "submit",
+    "watch-dir",
     "why",
     "work",
 ];

@@ -4,6 +4,7 @@ mod lack;
 pub(crate) mod release;
 
 use super::origin::input_of;
+use crate::contexts::advice;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
 use crate::progress::{DEAD_MAX, Progress, Snapshot, watch};
@@ -255,11 +256,11 @@ fn describe(job: &JobView) -> String {
 }
 
 fn remedy(RunView { id, pipeline, .. }: &RunView) -> String {
-    format!(
+    advice::for_command(&format!(
         "`quorate jobs get JOB` shows the output of a dead job, `quorate jobs skip JOB` continues without it, and \
          `quorate pipeline retry {pipeline} {id}` runs all of them again; after a correction of the file, repeat the command \
          that has started the run instead\n"
-    )
+    ))
 }
 
 /// Returns the failure of a command that ends because only dead jobs are left, such as `job`.

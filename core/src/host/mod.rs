@@ -1,6 +1,8 @@
 //! The process and its host: clocks, threads, memory, files, signals, child processes and traces.
 
 pub mod background;
+#[doc(hidden)]
+pub mod buckets;
 pub mod clock;
 #[doc(hidden)]
 pub mod encoding;

@@ -95,9 +95,8 @@ impl Options {
     pub fn connect(&self) -> anyhow::Result<(Queue, Blobs)> {
         let settings = runtime::Settings::load(Pattern::WorkQueue, &self.client.values)?;
         let queue = job::connect(&settings.cluster()?)?;
-        let url = settings.blobs.as_ref().context(NO_BLOBS)?;
-        let blobs = Blobs::open_with(&url.0, |name| settings.blobs_variable(name))?;
-        Ok((queue, blobs))
+        let blobs = settings.blobs.context(NO_BLOBS)?;
+        Ok((queue, Blobs::open(&blobs.0)?))
     }
 }
 

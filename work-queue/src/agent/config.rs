@@ -1,11 +1,10 @@
 //! The configuration of an agent.
 
 use super::{DisplayMode, Helper, OutputObserver, User};
-use crate::blobs::{BlobError, Blobs};
 use crate::service::ClusterInfo;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -74,9 +73,6 @@ pub struct Config {
     pub status: watch::Sender<ClusterInfo>,
 }
 
-/// The store of [`Config::use_blobs`]. `Config` is exhaustive and released, so it cannot gain a field.
-static BLOBS: OnceLock<Blobs> = OnceLock::new();
-
 impl Config {
     /// Returns the default configuration: one slot, the queue's lease duration, 30 s for a shutdown, and 5 s between
     /// SIGTERM and SIGKILL.
@@ -104,19 +100,6 @@ impl Config {
             display: DisplayMode::default(),
             helper: None,
             status: watch::Sender::default(),
-        }
-    }
-
-    /// Gives all agents of this process an open store, so that they take no credentials from the environment.
-    #[doc(hidden)]
-    pub fn use_blobs(blobs: Blobs) {
-        BLOBS.get_or_init(|| blobs);
-    }
-
-    pub(super) fn open_blobs(&self) -> Result<Option<Blobs>, BlobError> {
-        match BLOBS.get() {
-            Some(blobs) => Ok(Some(blobs.clone())),
-            None => self.blobs.as_deref().map(Blobs::open).transpose(),
         }
     }
 }

@@ -9,7 +9,7 @@ use super::image::{Place, engine_failure};
 use super::scripts::{ScriptHashes, Scripts};
 use super::setup::Setup;
 use super::{Config, JobExecutor, StartError, checkpoint, stage};
-use crate::blobs::{BlobError, is_value, is_value_or_command_result};
+use crate::blobs::{BlobError, Blobs, is_value, is_value_or_command_result};
 use crate::machine::{Failure, Lease, Settlement};
 use crate::queue::Queue;
 use crate::worker::{Context, Handler};
@@ -50,7 +50,7 @@ impl JobHandler {
         };
         let blobs = match &runner {
             Runner::Command(setup) => setup.blobs.clone(),
-            Runner::Http(_) => config.open_blobs()?,
+            Runner::Http(_) => config.blobs.as_deref().map(Blobs::open).transpose()?,
         };
         if let Some(blobs) = &blobs {
             match shutdown.run_until_cancelled(blobs.check()).await {

@@ -54,7 +54,7 @@ impl Setup {
             place,
             helper,
             dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
-            blobs: config.open_blobs()?,
+            blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
             renames: Renames::default(),
             declared: DeclaredFiles::default(),
             flattened: Once::new(),

@@ -175,7 +175,7 @@ impl Blobs {
     /// # Errors
     /// Fails if the URL or a variable is invalid, or if the directory cannot be used.
     pub fn open(url: &str) -> Result<Self, BlobError> {
-        Self::open_with(url, |name| std::env::var(name).ok())
+        Self::open_with(url, |name| quorate_core::buckets::variable(url, name))
     }
 
     /// Opens a store like [`Blobs::open`], but calls `variable` instead of reading the environment.
@@ -204,7 +204,7 @@ impl Blobs {
     /// # Errors
     /// Fails if the URL or a variable is invalid, or if the directory does not exist.
     pub fn open_existing(url: &str) -> Result<Self, BlobError> {
-        Self::open_existing_with(url, |name| std::env::var(name).ok())
+        Self::open_existing_with(url, |name| quorate_core::buckets::variable(url, name))
     }
 
     /// Opens a store like [`Blobs::open_existing`], but calls `variable` instead of reading the environment.

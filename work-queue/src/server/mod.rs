@@ -96,9 +96,6 @@ pub fn compose(
 
 fn open_blobs(starting: &StartContext) -> Result<Option<Blobs>, Failure> {
     let blobs = starting.settings.blobs.as_ref();
-    let variable = |name: &str| starting.settings.blobs_variable(name);
-    let blobs = blobs.map(|url| Blobs::open_with(&url.0, variable));
-    blobs
-        .transpose()
-        .map_err(|error| Failure::config(format!("QUORATE_BLOBS: {error}")))
+    let blobs = blobs.map(|url| Blobs::open(&url.0)).transpose();
+    blobs.map_err(|error| Failure::config(format!("QUORATE_BLOBS: {error}")))
 }

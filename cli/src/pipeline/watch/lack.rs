@@ -1,6 +1,7 @@
 //! Reports the stages of a run that lack their workers, with the command that helps.
 
 use super::{Mode, release};
+use crate::contexts::advice;
 use crate::tunnel;
 use quorate_work_queue::{Name, Queue, RunView};
 use std::collections::BTreeMap;
@@ -60,7 +61,8 @@ impl Reports {
             if let Some(remedy) = remedy(queue, run, mode, stage, lack).await
                 && self.last.get(stage) != Some(&remedy)
             {
-                lines += &format!("stage {stage} lacks its workers: {remedy}\n");
+                let shown = advice::for_command(&remedy);
+                lines += &format!("stage {stage} lacks its workers: {shown}\n");
                 self.last.insert(stage.clone(), remedy);
             }
         }

@@ -122,6 +122,7 @@ fn a_bucket_receives_only_the_keys_of_its_context() {
         "[a]\naws_access_key_id = own\naws_secret_access_key = canary",
     );
     home.write("input", "1");
+    home.write("p.toml", "[[stages]]\nname = 's'\ncommand = ['true']");
     for (line, key) in [
         ("submit q --glob input", "own"),
         ("doctor", "own"),
@@ -130,6 +131,10 @@ fn a_bucket_receives_only_the_keys_of_its_context() {
             &format!("sidecar work-queue --listen {sidecar} --ops-listen 127.0.0.1:0"),
             "own",
         ),
+        ("watch-dir s3://bucket/new --pipeline p.toml", "own"),
+        ("cluster snapshot --to s3://bucket/backups/", "own"),
+        ("cluster snapshot --to s3://bucket-2/", "foreign"),
+        ("submit q --glob input --blobs s3://bucket/other", "own"),
         ("submit q --glob input --blobs s3://other", "foreign"),
     ] {
         let bucket = Recorder::start();
@@ -155,6 +160,28 @@ fn a_bucket_receives_only_the_keys_of_its_context() {
     }
 }
 
+/// The role of the host is used only if the context has no variables, and no file of the user may replace it.
+#[test]
+fn the_role_of_the_host_replaces_no_missing_profile() {
+    let (api, home) = (free_address(), Home::with(&[]));
+    let write = |bucket: &str, variables: &str| {
+        home.write(
+            FILE,
+            format!(
+                "[contexts.a]\nservers = '{api}'\nblobs = '{bucket}'\nblobs_env = {{ {variables} }}"
+            ),
+        );
+    };
+    // It opens the store, and ends before its first request.
+    let line = "watch-dir missing --pipeline p --context a";
+    write("s3://bucket", "AWS_PROFILE = 'a'");
+    home.ends(78, line, ".aws/credentials");
+    write("gs://bucket", "");
+    home.ends(78, line, "cannot watch missing");
+    home.write(".config/gcloud/application_default_credentials.json", "{}");
+    home.ends(78, line, "only from the environment");
+}
+
 /// Runs the manual's commands. A third context has a release of the same name as `west`, with other Secrets.
 #[test]
 fn the_manual_works_and_each_context_has_its_own_tunnel() {
@@ -172,7 +199,7 @@ fn the_manual_works_and_each_context_has_its_own_tunnel() {
     east.write(
         "contexts.toml",
         &(file.replace("media/quorate", "media/q")
-            + "[contexts.third]\nservers = 'kubernetes://media/q'"),
+            + "[contexts.third]\nservers = 'kubernetes://media/q'\nkube_context = 'east'"),
     );
     east.write("east.token", &east.read("certs/token"));
     east.write("east-ca.crt", &east.read("certs/ca.crt"));

@@ -61,6 +61,9 @@ fn each_mistake_gets_a_remedy_without_the_secret() {
             "applies only to servers",
         ),
         ("servers = '127.0.0.1:1'\nblobs = 's3://b'", "blobs_env"),
+        ("blobs_env.aws_profile = 'a'", "in capitals"),
+        ("blobs_env.PROFILE = 'a'", "no bucket reads PROFILE"),
+        ("servers = 'kubernetes://media/q'", "add kube_context"),
         ("store = 'kubernetes'", "pass --store"),
         ("[contexts.a.b]", "needs quotes"),
         ("[context.b]", "[contexts.NAME]"),
@@ -73,5 +76,7 @@ fn each_mistake_gets_a_remedy_without_the_secret() {
         "contexts.a.store = 'postgres://u:canary@127.0.0.1:1/d'",
     );
     home.ends(0, SHOW, "postgres://");
-    home.ends(78, "queue list --context a", "only a store");
+    for line in ["queue list", "scatter query f"] {
+        home.ends(78, &format!("{line} --context a"), "only a store");
+    }
 }

@@ -76,6 +76,18 @@ fn each_kind_of_client_takes_a_context() {
 }
 
 #[test]
+fn the_remedies_of_a_watched_run_name_the_context() {
+    let dev = Dev::start();
+    let home = Home::with(&[("q", &dev.api)]);
+    home.write("p.toml", "[[stages]]\nname = 's'\ncommand = ['false']");
+    let _watcher = home.start("pipeline run p.toml 1 --context q");
+    until("it advises a worker", || {
+        let log = std::fs::read_to_string(home.path("log")).unwrap();
+        log.contains("`quorate --context q pipeline work")
+    });
+}
+
+#[test]
 fn a_broken_file_affects_neither_servers_nor_commands_without_a_context() {
     let home = Home::with(&[]);
     home.write(FILE, "[");

@@ -4,6 +4,7 @@
 use super::contexts_file::{ContextsFile, Entry, SETTINGS, VARIABLE};
 use super::load::{Given, with_environment};
 use super::{FlagValues, Origin, Pattern, Settings};
+use crate::buckets::{self, ContextBucket};
 use crate::output::Destination;
 use crate::runtime::exit::Failure;
 use std::cmp::Ordering;
@@ -39,15 +40,15 @@ impl Settings {
         self.entry.as_ref()?.kube_context.as_deref()
     }
 
-    /// Returns a variable for the bucket in `blobs`. The bucket of a context gets only the variables of that context.
+    /// Returns a variable for the bucket in `blobs`, also if the process has selected another context.
     #[doc(hidden)]
     pub fn blobs_variable(&self, name: &str) -> Option<String> {
-        let Some(own) = self.entry.as_ref().and_then(|it| it.blobs_env.as_ref()) else {
-            return std::env::var(name).ok();
-        };
-        let finds_profile = name == "HOME" && own.contains_key("AWS_PROFILE");
-        let home = || std::env::var(name).ok().filter(|_| finds_profile);
-        own.get(name).cloned().or_else(home)
+        let url = self.blobs.as_ref().map_or("", |it| &it.0);
+        buckets::variable_in(self.context_bucket(), url, name)
+    }
+
+    pub(super) fn context_bucket(&self) -> Option<&ContextBucket> {
+        self.entry.as_ref()?.bucket.as_ref()
     }
 
     /// Replaces each variable in a message that has no effect on a context with the key that has.
@@ -81,10 +82,7 @@ pub(super) fn apply(
         matches!(origin, Origin::Flag(_)) || SETTINGS.iter().all(|(key, _)| key != name)
     });
     let file = ContextsFile::read(variables)?;
-    let mut entry = file.entry(&name)?;
-    if given.contains_key("blobs") {
-        entry.blobs_env = None;
-    }
+    let entry = file.entry(&name)?;
     for (key, text) in &entry.settings {
         let value = (text.clone(), Origin::File(file.path.clone()));
         given.entry(key).or_insert(value);

@@ -1,6 +1,7 @@
 //! Reads the file that gives names to clusters. Its errors never quote a value, which may be a secret in the wrong place.
 
 use super::load::{FILE_BYTES_MAX, to_text};
+use crate::buckets::ContextBucket;
 use crate::files;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,9 +21,13 @@ pub(super) const SETTINGS: [(&str, bool); 8] = [
     ("store_password_file", true),
 ];
 
+/// The beginnings of the names of the variables that a bucket reads.
+const BUCKET_VARIABLES: [&str; 6] = ["AWS_", "GOOGLE_", "GCE_", "AZURE_", "IDENTITY_", "HOME"];
 /// The ends of the names of those variables of a bucket that contain a path, and of those that contain a secret.
 const PATH_VARIABLES: [&str; 4] = ["_FILE", "_CREDENTIALS", "_BUNDLE", "HOME"];
 const SECRET_VARIABLES: [&str; 3] = ["_KEY", "_TOKEN", "_SECRET"];
+
+const PROFILES: &str = "AWS_SHARED_CREDENTIALS_FILE";
 
 const FORMAT: &str =
     "for each cluster, write a line [contexts.NAME], and below it servers = \"http://HOST:PORT\"";
@@ -38,7 +43,7 @@ pub(super) struct ContextsFile {
 pub(super) struct Entry {
     pub(super) settings: BTreeMap<&'static str, String>,
     pub(super) kube_context: Option<String>,
-    pub(super) blobs_env: Option<BTreeMap<String, String>>,
+    pub(super) bucket: Option<ContextBucket>,
 }
 
 impl std::fmt::Debug for Entry {
@@ -95,7 +100,7 @@ impl ContextsFile {
     }
 
     fn parse(&self, table: &toml::Value) -> Result<Entry, String> {
-        let mut entry = Entry::default();
+        let (mut entry, mut variables) = (Entry::default(), None);
         for (key, value) in table.as_table().ok_or(FORMAT)? {
             if let Some(&(name, is_file)) = SETTINGS.iter().find(|(name, _)| name == key) {
                 let text = match text_of(key, value)? {
@@ -107,11 +112,13 @@ impl ContextsFile {
             } else if key == "kube_context" {
                 entry.kube_context = Some(text_of(key, value)?);
             } else if key == "blobs_env" {
-                entry.blobs_env = Some(self.variables(value)?);
+                variables = Some(self.variables(value)?);
             } else {
                 return Err(unknown(key, value));
             }
         }
+        let url = entry.settings.get("blobs").cloned().unwrap_or_default();
+        entry.bucket = variables.map(|variables| ContextBucket { url, variables });
         entry.check()?;
         Ok(entry)
     }
@@ -120,6 +127,13 @@ impl ContextsFile {
         let table = table.as_table();
         let mut variables = BTreeMap::new();
         for (name, value) in table.ok_or("write blobs_env = { NAME = \"VALUE\" }")? {
+            // Without its credentials, a bucket would use the role of the host.
+            let is_known = BUCKET_VARIABLES.iter().any(|start| name.starts_with(start));
+            if !is_known || name.contains(char::is_lowercase) {
+                return Err(format!(
+                    "blobs_env: no bucket reads {name:.80}; write the name of its variable in capitals, such as AWS_PROFILE"
+                ));
+            }
             let mut text = text_of(name, value)?;
             if PATH_VARIABLES.iter().any(|end| name.ends_with(end)) {
                 text = self.existing(name, &text)?;
@@ -127,6 +141,12 @@ impl ContextsFile {
                 files::warn_if_public(&self.path);
             }
             variables.insert(name.clone(), text);
+        }
+        // A file that is named must exist. Without the default one, the role of the host would replace the profile.
+        if variables.contains_key("AWS_PROFILE") && !variables.contains_key(PROFILES) {
+            let home = with_home(variables.get("HOME").map_or("~", |it| it))?;
+            let file = home.join(".aws/credentials").display().to_string();
+            variables.insert(PROFILES.to_owned(), file);
         }
         Ok(variables)
     }
@@ -172,16 +192,20 @@ impl Entry {
                 "kube_context applies only to servers = \"kubernetes://NAMESPACE/RELEASE\"; remove it",
             ),
             (
+                self.kube_context.is_none() && begins("servers", "kubernetes://"),
+                "it would change with the current context of kubectl; add kube_context = \"NAME\" from `kubectl config get-contexts`",
+            ),
+            (
                 begins("store", "kubernetes"),
                 "a store in Kubernetes always uses the current context of kubectl; remove the key, and pass --store instead of --context",
             ),
             (
-                has_bucket && self.blobs_env.is_none(),
+                has_bucket && self.bucket.is_none(),
                 "its bucket gets no credentials from the environment; add the variables, as in blobs_env = { AWS_PROFILE = \"NAME\" }, \
                  or blobs_env = {} for the role of this host",
             ),
             (
-                !has_bucket && self.blobs_env.is_some(),
+                !has_bucket && self.bucket.is_some(),
                 "blobs_env applies only to a bucket; name one with blobs, or remove it",
             ),
         ];

@@ -50,12 +50,17 @@ impl Settings {
         crate::memory::available(self.memory_bytes)
     }
 
-    /// Loads the settings of this process from its environment, its configuration file and `flags`.
+    /// Loads the settings of this process from its environment, its configuration file and `flags`. If they select a context, the
+    /// process opens the bucket of that context with its variables from now on.
     ///
     /// # Errors
     /// All problems of the configuration together, with the exit code 78.
     pub fn load(pattern: Pattern, flags: &FlagValues) -> Result<Self, Failure> {
-        with_environment(|variables| Self::load_from(pattern, flags, variables))
+        let settings = with_environment(|variables| Self::load_from(pattern, flags, variables))?;
+        if let Some(bucket) = settings.context_bucket() {
+            bucket.select();
+        }
+        Ok(settings)
     }
 
     /// Like [`Self::load`], for a process that is no client. A server must not take the stores of the context in its user's shell.

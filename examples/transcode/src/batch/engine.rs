@@ -35,8 +35,8 @@ impl<'a> Engine<'a> {
         let reached = queue.clone().timeout(CONNECT_MAX).blob_store().await;
         reached
             .context("add --local to use only this host, or check --servers (QUORATE_SERVERS)")?;
-        let blobs = match &settings.blobs {
-            Some(url) => Blobs::open_with(&url.0, |name| settings.blobs_variable(name))?,
+        let blobs = match settings.blobs {
+            Some(url) => Blobs::open(&url.0)?,
             None => Box::pin(Blobs::of_servers(&config))
                 .await?
                 .context(run::NO_BLOBS)?,

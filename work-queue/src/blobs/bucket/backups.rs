@@ -18,7 +18,9 @@ pub struct BackupBucket(Bucket);
 impl BackupBucket {
     /// Lets this process use buckets for the backups of all patterns. The variables of the process configure them.
     pub fn enable() {
-        backup::enable_buckets(|url| Self::open(url, &|name| std::env::var(name).ok()));
+        backup::enable_buckets(|url| {
+            Self::open(url, &|name| quorate_core::buckets::variable(url, name))
+        });
     }
 
     /// Opens a folder without a request.

@@ -49,10 +49,20 @@ pub(in super::super) fn connect(
 }
 
 /// Without a token or a file, `object_store` reads these variables itself, and ignores those of `Blobs::open_with`.
-const METADATA_VARIABLES: &[&str] = &["HOME", "GCE_METADATA_HOST", "GCE_METADATA_IP"];
+const METADATA_VARIABLES: &[&str] = &["GCE_METADATA_HOST", "GCE_METADATA_IP"];
 
-fn is_from_environment(name: &str, get: Variables<'_>) -> bool {
-    get(name).unwrap_or_default().trim() == std::env::var(name).unwrap_or_default().trim()
+/// Whether `object_store` would take other credentials from the environment than the service account that `get` selects.
+fn conflicts_with_environment(get: Variables<'_>) -> bool {
+    let differs = |name: &&str| {
+        get(name).unwrap_or_default().trim() != std::env::var(name).unwrap_or_default().trim()
+    };
+    METADATA_VARIABLES.iter().any(differs) || default_file(std::env::var("HOME").ok()).is_some()
+}
+
+/// Returns the file that `gcloud auth application-default login` writes, if it exists.
+fn default_file(home: Option<String>) -> Option<String> {
+    home.map(|home| format!("{home}/.config/gcloud/application_default_credentials.json"))
+        .filter(|path| std::path::Path::new(path).exists())
 }
 
 /// Chooses the source of the credentials: a token, a file, or the service account of the host or pod.
@@ -60,9 +70,7 @@ fn credentials(
     builder: GoogleCloudStorageBuilder,
     get: Variables<'_>,
 ) -> Result<GcpCredentialProvider, String> {
-    let default = get("HOME")
-        .map(|home| format!("{home}/.config/gcloud/application_default_credentials.json"))
-        .filter(|path| std::path::Path::new(path).exists());
+    let default = default_file(get("HOME"));
     let (builder, origin) = match (get(TOKEN.name), get(KEY_FILE).or(default)) {
         (Some(token), _) if is_token(&token) => (builder.with_bearer_token(token), TOKEN),
         (Some(_), _) => return Err(format!("{} is not an access token", TOKEN.name)),
@@ -70,11 +78,7 @@ fn credentials(
             read_file(KEY_FILE, &path)?;
             (builder.with_application_credentials(path), FILE)
         }
-        (None, None)
-            if METADATA_VARIABLES
-                .iter()
-                .any(|name| !is_from_environment(name, get)) =>
-        {
+        (None, None) if conflicts_with_environment(get) => {
             return Err(format!(
                 "set {} or {KEY_FILE}; the other credentials of Google come only from the environment",
                 TOKEN.name
