@@ -42,6 +42,8 @@ macro_rules! methods {
                     [check: Ok(()), apply: close_session(session)];
                 cancel_job CancelJobRequest Done = CancelJob { job }
                     [check: Ok(()), apply: cancel_job(job)];
+                cancel_listed CancelListedRequest CountResponse = CancelListed { queue, jobs }
+                    [check: at_most("jobs", jobs.len(), limits::PAGE_MAX as usize), apply: cancel_listed(&queue, &jobs)];
                 retry_job RetryJobRequest Done = RetryJob { job }
                     [check: Ok(()), apply: retry_job(job)];
                 skip_child SkipChildRequest Done = SkipChild { job }

@@ -673,6 +673,13 @@ pub struct CancelJobRequest {
     pub job: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelListedRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub jobs: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelJobsRequest {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
@@ -3545,6 +3552,29 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CancelJob"));
             self.inner.unary(req, path, codec).await
         }
+        /// Cancels up to 1,000 jobs of a queue in one step, each like CancelJob, and returns their number. Skips those that are
+        /// completed, removed or in another queue. Needs machine level 3.
+        pub async fn cancel_listed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelListedRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/CancelListed",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CancelListed"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Cancels up to 10,000 jobs that match a filter, one after the other. A job that changes its state meanwhile is
         /// cancelled too, unless it is completed. The response is not stored, so an idempotency key requires `through`.
         pub async fn cancel_jobs(
@@ -4554,6 +4584,12 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::CancelJobRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Cancels up to 1,000 jobs of a queue in one step, each like CancelJob, and returns their number. Skips those that are
+        /// completed, removed or in another queue. Needs machine level 3.
+        async fn cancel_listed(
+            &self,
+            request: tonic::Request<super::CancelListedRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
         /// Cancels up to 10,000 jobs that match a filter, one after the other. A job that changes its state meanwhile is
         /// cancelled too, unless it is completed. The response is not stored, so an idempotency key requires `through`.
         async fn cancel_jobs(
@@ -6190,6 +6226,51 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CancelJobSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/CancelListed" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelListedSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::CancelListedRequest>
+                    for CancelListedSvc<T> {
+                        type Response = super::CountResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelListedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::cancel_listed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelListedSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,11 +1,12 @@
-//! `CancelJob`: cancels a waiting job immediately. The lease of a leased job is revoked: the next heartbeat notifies
-//! the holder, and the lease ends when the holder settles it or at its expiry.
+//! `CancelJob` and `CancelListed`: cancel a waiting job immediately. The lease of a leased job is revoked: the next heartbeat
+//! notifies the holder, and the lease ends when the holder settles it or at its expiry.
 
 use super::planted::{self, Bug};
 use super::rows::Job;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, Reply, State};
 use quorate_core::error::Error;
+use quorate_core::types::Name;
 
 impl QueueStateMachine {
     pub(super) fn cancel_job(&mut self, ctx: &mut Ctx<'_>, id: JobId) -> Result<Reply, Error> {
@@ -23,6 +24,23 @@ impl QueueStateMachine {
         }
         self.cancel(ctx, id);
         Ok(Reply::Done)
+    }
+
+    pub(super) fn cancel_listed(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        name: &Name,
+        jobs: &[JobId],
+    ) -> Result<Reply, Error> {
+        let queue = self.queue_id(name)?;
+        self.claim_steps(jobs.len())?;
+        let mut count = 0;
+        for id in jobs {
+            // The role of the caller was checked only for this queue.
+            let is_in_queue = self.jobs.get(id).is_some_and(|job| job.queue == queue);
+            count += u64::from(is_in_queue && self.cancel_job(ctx, *id).is_ok());
+        }
+        Ok(Reply::Count(count))
     }
 
     /// Cancels an existing job, unless it is completed or cancelled.

@@ -2,8 +2,9 @@
 //!
 //! The source is paused. Each step lists its oldest waiting jobs, enqueues their copies in the target, and then cancels exactly
 //! those jobs. A move stores nothing of its own: after a crash, the next one lists the same jobs, and the target recognizes their
-//! copies for an hour. It uses only requests that version 0.1.1 has.
+//! copies for an hour. It needs only requests that version 0.1.1 has.
 
+mod cancel;
 mod delivery;
 mod files;
 mod job;
@@ -20,9 +21,9 @@ use crate::blobs::Blobs;
 use crate::check::within;
 use crate::machine::{Concurrency, JobId, JobView, QueueView, limits};
 use crate::queue::Queue;
+use cancel::Canceller;
 use delivery::{Arrival, Delivery};
 use files::FileCopier;
-use futures::{StreamExt as _, stream};
 use job::JobCopy;
 use page::Page;
 use quorate_core::error::{Code, Error};
@@ -135,6 +136,7 @@ pub struct Move {
     source_id: String,
     delivery: Delivery,
     files: FileCopier,
+    canceller: Canceller,
     /// The jobs that have arrived in the target, and are not cancelled yet.
     arrived: Vec<Arrival>,
     /// The size of the next page. It shrinks while the target is full.
@@ -253,16 +255,8 @@ impl Move {
             };
             client.cancel_jobs(self.queue.as_str(), range).await?;
         }
-        let requests = stream::iter(self.arrived.iter().map(|job| client.cancel(job.id)));
-        let mut replies = requests.buffer_unordered(IN_FLIGHT_MAX);
-        while let Some(reply) = replies.next().await {
-            match reply {
-                // The job has ended in another way, such as by its deadline.
-                Err(error) if matches!(error.code, Code::AlreadySettled | Code::NotFound) => {}
-                reply => self.source.named(reply)?,
-            }
-        }
-        drop(replies);
+        let jobs = Vec::from_iter(self.arrived.iter().map(|job| job.id));
+        self.source.named(self.canceller.cancel(&jobs).await)?;
         for job in self.arrived.drain(..) {
             self.totals.jobs += 1;
             self.totals.jobs_with_files += u64::from(job.has_files);

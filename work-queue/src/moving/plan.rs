@@ -1,5 +1,6 @@
 //! Examines a move before anything changes. It is also the dry run.
 
+use super::cancel::Canceller;
 use super::delivery::Delivery;
 use super::files::FileCopier;
 use super::job::JobCopy;
@@ -122,6 +123,7 @@ impl Plan {
             source.named(source.client.pause(queue.as_str()).await)?;
         }
         Ok(Move {
+            canceller: Canceller::new(source.client.clone(), queue.clone()),
             delivery: Delivery {
                 target,
                 queue: queue.clone(),

@@ -238,7 +238,7 @@ impl Queue {
         self.done(Command::RetryJob { job }).await
     }
 
-    async fn execute(&self, command: Command) -> Result<Reply, Error> {
+    pub(crate) async fn execute(&self, command: Command) -> Result<Reply, Error> {
         let (operation, caller) = (command.operation(), with_timeout(self.timeout));
         let request = messaging::execute(Side::Library, &*self.service, &caller, command);
         self.call(operation, Kind::Unknown, request).await

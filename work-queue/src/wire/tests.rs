@@ -590,6 +590,7 @@ proptest! {
     #[test]
     fn requests(
         command in command(), query in query(), request in lease_request(), settle in settle(), job in new_job(),
+        jobs in vec(job_id(), 0..3),
     ) {
         check_command(command);
         check_query(query);
@@ -597,6 +598,7 @@ proptest! {
         let queues = vec![queue.clone(); 2];
         check_method::<_, pb::WaitForWorkResponse>(Answer::ReadyQueues(queues.clone()));
         check_method::<_, pb::WaitForWorkRequest>(Query::WaitForWork { queues, worker, session, provides, wait_ms });
+        check_method::<_, pb::CancelListedRequest>(Command::CancelListed { queue: queue.clone(), jobs });
         check_method::<_, pb::BroadcastRequest>(Command::Broadcast { name: queue, job });
         check::<_, pb::LeaseRequest>(request);
         check::<_, pb::Settlement>(settle);

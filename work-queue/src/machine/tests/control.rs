@@ -242,6 +242,35 @@ fn a_paused_queue_grants_no_leases_and_wakes_waiting_requests_when_it_is_resumed
 }
 
 #[test]
+fn a_list_cancels_only_its_unfinished_jobs_in_its_queue() {
+    let mut rig = Rig::new();
+    let ids = rig.enqueue(vec![job("a"), job("b"), job("c"), job("d")]);
+    let leases = rig.lease(None, 2).1;
+    rig.settle(leases[0].id, complete("x")).unwrap();
+    let other = rig.run(temporary::enqueue("other", job("e"))).unwrap();
+    let other = other.enqueued().unwrap()[0].0;
+    let jobs = vec![ids[0], JobId(1), other, ids[1], ids[3]];
+    let queue = name("q");
+    assert_eq!(
+        rig.run(Command::CancelListed { queue, jobs }),
+        Ok(Reply::Count(2))
+    );
+    let states = [ids[0], ids[1], ids[2], ids[3], other].map(|id| rig.view(id).state);
+    let expected = [
+        State::Completed,
+        State::Leased,
+        State::Ready,
+        State::Cancelled,
+        State::Ready,
+    ];
+    assert_eq!(states, expected);
+    assert!(rig.view(ids[1]).cancel_requested);
+
+    let (queue, jobs) = (name("q"), vec![other; limits::PAGE_MAX as usize + 1]);
+    assert!(crate::check::command(&mut Command::CancelListed { queue, jobs }).is_err());
+}
+
+#[test]
 fn a_job_whose_retention_has_ended_displaces_no_other_one() {
     let mut rig = Rig::new();
     let ids = rig.enqueue(vec![job("a"), job("b"), job("c")]);

@@ -146,6 +146,10 @@ fn each_new_command_and_field_needs_machine_level_3() {
         temporary::declare("t", 1),
         temporary::broadcast("t", job("a")),
         Command::ExpireQueues { queues: Vec::new() },
+        Command::CancelListed {
+            queue: name("q"),
+            jobs: Vec::new(),
+        },
     ] {
         assert_eq!(QueueStateMachine::command_level(&command), 3, "{command:?}");
         assert_eq!(

@@ -631,6 +631,13 @@ fn the_additions_of_level_3_keep_their_encoding() {
                 queues: vec![(300, 2)],
             },
         ),
+        (
+            "command cancel_listed",
+            Command::CancelListed {
+                queue: name("t.1"),
+                jobs: vec![JobId(300)],
+            },
+        ),
     ] {
         line(&mut out, title, &command);
         rig.run(command).unwrap();

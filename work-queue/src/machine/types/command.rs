@@ -325,6 +325,9 @@ pub enum Command {
     /// Sent by the leader: removes the temporary queues with these numbers. Each is listed with the number of its uses at that time,
     /// so that a queue that was used since then stays.
     ExpireQueues { queues: Vec<(u32, u64)> },
+    /// Cancels each of these jobs like [`Command::CancelJob`], and replies with their number. Skips those that are completed,
+    /// removed or in another queue.
+    CancelListed { queue: Name, jobs: Vec<JobId> },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -436,6 +439,7 @@ impl Command {
             | Self::Extend { .. }
             | Self::CloseSession { .. }
             | Self::CancelJob { .. }
+            | Self::CancelListed { .. }
             | Self::RetryJob { .. }
             | Self::SealBatch { .. }
             | Self::CancelBatch { .. }
@@ -465,6 +469,7 @@ impl Command {
         match self {
             Self::Enqueue { queue, .. }
             | Self::Broadcast { name: queue, .. }
+            | Self::CancelListed { queue, .. }
             | Self::CreateBatch { queue, .. } => (Role::Producer, Target::Queue(queue)),
             Self::CancelJob { job } | Self::RetryJob { job } | Self::SkipChild { job } => {
                 (Role::Producer, Target::Id(ObjectId::Job(*job)))
@@ -554,6 +559,7 @@ impl Command {
             Self::Enqueue { .. }
             | Self::Broadcast { .. }
             | Self::CancelJob { .. }
+            | Self::CancelListed { .. }
             | Self::ConfigureBlobs { .. }
             | Self::CollectBlobs { .. }
             | Self::RetryJob { .. }

@@ -28,6 +28,7 @@ impl Command {
                 Some("repeating a completed run")
             }
             Self::Broadcast { .. } => Some("a broadcast"),
+            Self::CancelListed { .. } => Some("cancelling a list of jobs"),
             Self::ExpireQueues { .. } => Some("temporary_ms"),
             Self::Settle {
                 then: Some(request),

@@ -14,6 +14,8 @@ struct Faulty {
     /// Each request takes one before its effect, and a command another one after it.
     credit: Arc<AtomicI64>,
     cancels: bool,
+    /// The error with which an older cluster rejects a list of jobs to cancel.
+    old: Option<Code>,
     id: Option<&'static str>,
 }
 
@@ -23,6 +25,7 @@ impl Faulty {
             inner: cluster.client.service(),
             credit: Arc::new(i64::MAX.into()),
             cancels: true,
+            old: None,
             id: None,
         };
         change(&mut service);
@@ -42,7 +45,11 @@ impl Faulty {
 #[async_trait]
 impl QueueService for Faulty {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
-        let is_allowed = self.cancels || !matches!(command, Command::CancelJob { .. });
+        let is_list = matches!(command, Command::CancelListed { .. });
+        if let Some(code) = self.old.filter(|_| is_list) {
+            return Err(Error::new(code, "an old cluster"));
+        }
+        let is_allowed = self.cancels || !(is_list || matches!(command, Command::CancelJob { .. }));
         ensure!(is_allowed, OutcomeUnknown, "a fault");
         self.spend()?;
         let reply = self.inner.execute(caller, command).await;
@@ -109,10 +116,11 @@ async fn check(clusters: [&Cluster; 2], queue: &str, expected: &[u32]) -> Result
 }
 
 /// After the fault, the same move continues, or a new one starts as after a crash.
-async fn fail_each_request(has_crashed: bool) -> Result<(), String> {
+async fn fail_each_request(has_crashed: bool, old: Option<Code>) -> Result<(), String> {
     let (east, west, _dir) = clusters().await;
     let credit = Arc::new(AtomicI64::new(i64::MAX));
-    let [from, to] = [&east, &west].map(|it| Faulty::around(it, |it| it.credit = credit.clone()));
+    let change = |it: &mut Faulty| (it.credit, it.old) = (credit.clone(), old);
+    let [from, to] = [&east, &west].map(|it| Faulty::around(it, change));
     for requests in 0.. {
         let queue = &format!("q{requests}");
         fill(&east, queue).await;
@@ -188,8 +196,15 @@ fn all_scenarios() -> Result<(), String> {
     runtime.enable_all().build().unwrap().block_on(async {
         Box::pin(two_sources_with_equal_job_ids()).await?;
         Box::pin(target_emptied_between_tries()).await?;
-        Box::pin(fail_each_request(true)).await?;
-        Box::pin(fail_each_request(false)).await
+        for (has_crashed, old) in [
+            (true, Some(Code::Unimplemented)),
+            (false, Some(Code::LevelNotActive)),
+            (true, None),
+            (false, None),
+        ] {
+            Box::pin(fail_each_request(has_crashed, old)).await?;
+        }
+        Ok(())
     })
 }
 
