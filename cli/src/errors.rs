@@ -88,6 +88,10 @@ fn exit_of(error: &Error) -> Exit {
     }
 }
 
+/// The advice after a request without a response. It does not apply to one that only reads.
+pub(crate) const MAY_BE_EXECUTED: &str =
+    "\nThe request may have been executed: check before you repeat it.";
+
 /// Returns a remedy that follows from the code alone.
 fn advice(code: Code) -> &'static str {
     match code {
@@ -97,7 +101,7 @@ fn advice(code: Code) -> &'static str {
         Code::NoQuorum => {
             "\nNothing was changed. `quorate cluster status` shows which nodes respond."
         }
-        Code::OutcomeUnknown => "\nThe request may have been executed: check before you repeat it.",
+        Code::OutcomeUnknown => MAY_BE_EXECUTED,
         _ => "",
     }
 }

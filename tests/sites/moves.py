@@ -51,6 +51,11 @@ def move(fleet: Fleet, east: Server, west: Server) -> None:
     assert not east.api("GET /v1/queues/films")["paused"]
     assert send(west.address, "GET /v1/queues/films")[0] == 404
 
+    with fleet.file.open("a") as file:
+        file.write(f'[contexts.typo]\nservers = "{west.url}"\nblobs = "wset-blobs"\n')
+    assert "another blob store" in fleet.run("queue move films --context east --to-context typo", 1).stderr
+    assert not east.api("GET /v1/queues/films")["paused"]
+
     assert fleet.run(once).stdout.startswith("2 jobs (2 with files) moved")
     assert fleet.run(once).stdout.startswith("0 jobs moved")
     settings = west.api("GET /v1/queues/films")

@@ -31,7 +31,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct Options {
     /// The queue
     queue: Name,
-    /// The cluster that gets the jobs
+    /// The cluster that gets the jobs; flags such as --blobs do not apply to it
     #[arg(long, value_name = "NAME")]
     to_context: String,
     /// Also move the jobs that arrive later, until Ctrl-C
@@ -67,8 +67,8 @@ impl Options {
         self.warn_of_jobs(&from, totals, &mut screen);
         if let Err(error) = outcome {
             let state = format!(
-                "The move has stopped after {}, and none is lost. Queue {queue} stays paused in {from}. \
-                 Repeat the move within an hour. If you resume the queue instead, the last page of jobs can run twice.",
+                "The move has stopped after {}, and none is lost. The last page of jobs can run twice, unless queue {queue} \
+                 stays paused in {from} and you repeat the move within an hour.",
                 count(totals.jobs, "job")
             );
             return Err(failure(error, &state));
@@ -155,6 +155,12 @@ impl Options {
             screen.warn(&format!(
                 "{to} got {jobs} before an interruption, and no longer stores the outcome; if you have purged the queue there, \
                  enqueue the cancelled jobs of {from} again"
+            ));
+        }
+        if totals.revived > 0 {
+            let jobs = count(totals.revived, "job");
+            screen.warn(&format!(
+                "{to} got {jobs} again whose copy was cancelled there after an interruption; repeat each cancellation that still applies"
             ));
         }
         if totals.merged > 0 {
@@ -255,10 +261,19 @@ async fn source(name: &str, connection: Connection) -> Outcome<Cluster> {
 async fn target(name: &str, connection: Connection) -> Outcome<Cluster> {
     check(name, &connection).await?;
     let blobs = connection.blobs().await;
-    // The move also works if no node reports its memory.
-    let states = describe_each(&connection.settings.cluster()?, DESCRIBE_MAX).await;
+    let config = connection.settings.cluster()?;
+    // The move also works if the servers offer no store, or no node reports its memory.
+    let served = match connection.settings.blobs {
+        Some(_) => Box::pin(Blobs::of_old_servers(&config))
+            .await
+            .ok()
+            .flatten(),
+        None => None,
+    };
+    let states = describe_each(&config, DESCRIBE_MAX).await;
     let usage = states.into_iter().find_map(|it| it.ok()?.1.usage);
     Ok(Cluster {
+        served,
         memory: usage.map(|it| (it.state_bytes, it.state_bytes_max)),
         ..cluster(name, connection, blobs)
     })
@@ -277,6 +292,7 @@ fn cluster(name: &str, connection: Connection, blobs: Outcome<Option<Blobs>>) ->
     Cluster {
         name: name.to_owned(),
         client: connection.queue,
+        served: None,
         memory: None,
         blobs: blobs.map_err(|failure| Error::not_found(failure.message)),
     }

@@ -3,7 +3,7 @@
 pub(crate) mod advice;
 pub(crate) mod queues;
 
-use crate::errors::{Failure, Outcome};
+use crate::errors::{Failure, MAY_BE_EXECUTED, Outcome};
 use crate::runtime::{cannot_start, on_this_thread};
 use crate::{rest, tunnel};
 use futures::StreamExt as _;
@@ -34,7 +34,10 @@ pub(crate) async fn ask_all<T: Send + 'static>(
     }
     let answers = futures::stream::iter(Settings::context_names()?).map(async |name| {
         let answer = ask_one(name.clone(), ask).await;
-        let answer = answer.map_err(|it| advice::adapted(&tunnel::shown(&it.message), &name));
+        let answer = answer.map_err(|it| {
+            let problem = it.message.trim_end_matches(MAY_BE_EXECUTED);
+            advice::adapted(&tunnel::shown(problem), &name)
+        });
         (name, answer)
     });
     let mut answers: Vec<_> = answers.buffer_unordered(PARALLEL_MAX).collect().await;

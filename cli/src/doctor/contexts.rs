@@ -126,10 +126,19 @@ impl Report {
     fn workers_elsewhere(&mut self, queue: &QueueView, clusters: [&Survey; 2], workers: &str) {
         let (name, [from, to]) = (&queue.name, clusters.map(|it| quoted(&it.context)));
         let jobs = count(queue.counts.waiting(), "waiting job");
+        // After a move, the queue is paused where its old workers are.
+        let mut there = clusters[1].queues.iter().map(|it| &it.queue);
+        let (pause, or) = match there.any(|it| it.name == *name && it.paused) {
+            true => (", although it is paused there", String::new()),
+            false => (
+                "",
+                format!(", or run `quorate queue move {name} --context {from} --to-context {to}`"),
+            ),
+        };
         self.across(
             ("workers_elsewhere", &format!("queue {name}"), &clusters),
-            &format!("it has {jobs} and no worker in {from}, but {to} has {workers}"),
-            &format!("start a worker with --context {from}, or run `quorate queue move {name} --context {from} --to-context {to}`"),
+            &format!("it has {jobs} and no worker in {from}, but {to} has {workers}{pause}"),
+            &format!("start a worker with --context {from}{or}"),
         );
     }
 

@@ -23,6 +23,7 @@ pub(super) struct Arrival {
     pub(super) is_merged: bool,
     pub(super) has_lost_key: bool,
     pub(super) is_removed: bool,
+    pub(super) is_revived: bool,
 }
 
 impl Arrival {
@@ -33,6 +34,7 @@ impl Arrival {
             is_merged: false,
             has_lost_key: false,
             is_removed: false,
+            is_revived: false,
         }
     }
 }
@@ -45,8 +47,16 @@ enum Verdict {
     Removed,
     /// Another job with the same dedupe key and content.
     Equal,
-    /// A job that will not do the work.
+    /// An earlier copy that was cancelled. Nothing shows whether a user meant that job, or a purge the half-moved queue.
+    Cancelled,
+    /// Another job that will not do the work.
     Unsuitable,
+}
+
+impl Verdict {
+    fn needs_copy(self) -> bool {
+        matches!(self, Self::Cancelled | Self::Unsuitable)
+    }
 }
 
 #[derive(Debug)]
@@ -119,7 +129,7 @@ impl Delivery {
         for ((copy, mut reply), first) in sent.into_iter().zip(verdicts) {
             let mut last = first;
             // Each further round passes a copy that an earlier move has made, and that was cancelled.
-            while last == Verdict::Unsuitable {
+            while last.needs_copy() {
                 let again = copy.beside(reply.id);
                 reply = self.enqueue(&[&again]).await?[0];
                 last = self.judge(&again, reply).await?;
@@ -127,7 +137,8 @@ impl Delivery {
             let has_key = copy.has_own_key && copy.job.dedupe_key.is_some();
             arrived.push(Arrival {
                 is_merged: first == Verdict::Equal,
-                has_lost_key: has_key && first == Verdict::Unsuitable,
+                has_lost_key: has_key && first.needs_copy(),
+                is_revived: first == Verdict::Cancelled,
                 is_removed: last == Verdict::Removed,
                 ..Arrival::of(copy)
             });
@@ -142,7 +153,8 @@ impl Delivery {
         }
         let is_other = copy.has_own_key && reply.duplicate;
         Ok(match self.target.job(reply.id).await? {
-            Some(job) if is_cancelled(&job) => Verdict::Unsuitable,
+            Some(job) if is_cancelled(&job) && is_other => Verdict::Unsuitable,
+            Some(job) if is_cancelled(&job) => Verdict::Cancelled,
             Some(job) if is_other && replaces(&job, &copy.job) => Verdict::Equal,
             _ if is_other => Verdict::Unsuitable,
             Some(_) => Verdict::Copy,

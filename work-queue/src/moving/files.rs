@@ -10,12 +10,16 @@ use quorate_core::error::{Code, Error};
 use quorate_core::planted::is_active;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 /// A step starts the files of no further job after this number, or this size, so that jobs keep arriving.
 const STEP_FILES: usize = 256;
 const STEP_BYTES: u64 = 256 << 20;
 /// The number of copies that are remembered for further jobs with the same files.
 const REMEMBERED_MAX: usize = 10_000;
+/// The time in which the servers of the target can show that they lack a file.
+const SERVED_MAX: Duration = Duration::from_secs(10);
 
 /// The name and the hash in a reference.
 type Key = (Arc<str>, Arc<str>);
@@ -28,8 +32,8 @@ fn key(file: &Blob) -> Key {
 enum Place {
     /// Outside the store of the source.
     Outside,
-    /// Among the user's own files in a store that both clusters use.
-    Shared,
+    /// Among the user's own files in a store that both clusters use, with this name.
+    Shared(Arc<str>),
     /// In the store of the source. The reference has the size of the file.
     Stored(Blob),
     /// The reference stands for these files.
@@ -45,6 +49,8 @@ pub(super) struct FileCopier {
     newest: JobId,
     /// The token in the names of copied trees, which no lease has.
     token: u64,
+    /// Whether the servers of the target were asked for a file, and did not lack it.
+    is_store_checked: AtomicBool,
     /// One of the references that point outside the store.
     pub(super) outside: Option<Arc<str>>,
 }
@@ -60,6 +66,7 @@ impl FileCopier {
             copies: HashMap::new(),
             newest: JobId::default(),
             token: rand::random::<u64>() | 1 << 63,
+            is_store_checked: false.into(),
             outside: None,
         }
     }
@@ -86,7 +93,7 @@ impl FileCopier {
     async fn check_file(&self, file: &Blob) -> Result<Option<Arc<str>>, BlobError> {
         let files = match self.place(file).await? {
             Place::Outside => return Ok(Some(Arc::clone(&file.uri))),
-            Place::Shared => return Ok(None),
+            Place::Shared(name) => return self.check_served(&name).await.map(|()| None),
             Place::Stored(_) => Vec::new(),
             Place::List(files) => files,
         };
@@ -139,12 +146,39 @@ impl FileCopier {
     }
 
     async fn copy(&self, file: &Blob) -> Result<Blob, BlobError> {
-        let file = match self.place(file).await? {
-            Place::Outside | Place::Shared => return Ok(file.clone()),
-            _ if is_active(Bug::FilesNotCopied) => return Ok(file.clone()),
-            Place::List(files) => return Box::pin(self.copy_list(files)).await,
-            Place::Stored(file) => file,
+        match self.place(file).await? {
+            Place::Outside => Ok(file.clone()),
+            Place::Shared(name) => self.check_served(&name).await.map(|()| file.clone()),
+            _ if is_active(Bug::FilesNotCopied) => Ok(file.clone()),
+            Place::List(files) => Box::pin(self.copy_list(files)).await,
+            Place::Stored(file) => {
+                let copy = Box::pin(self.copy_file(file)).await?;
+                self.check_served(&copy.uri).await.map(|()| copy)
+            }
+        }
+    }
+
+    /// Fails if the servers of the target lack a file that is in the store of its context. Their workers would lack it too.
+    /// `name` must not be a list, which servers do not return.
+    async fn check_served(&self, name: &str) -> Result<(), BlobError> {
+        let served = self.target.served.as_ref();
+        let Some(served) = served.filter(|_| !self.is_store_checked.load(Relaxed)) else {
+            return Ok(());
         };
+        // Other errors prove nothing. For example, the caller may have no role to read files.
+        let size = tokio::time::timeout(SERVED_MAX, served.size(name)).await;
+        if let Ok(Err(BlobError::Missing { .. })) = size {
+            let to = &self.target.name;
+            let detail = format!(
+                "the servers of {to} use another blob store than its context; correct `blobs` in the context {to}, or remove it"
+            );
+            return Err(BlobError::Request(Error::new(Code::NotEmpty, detail)));
+        }
+        self.is_store_checked.store(true, Relaxed);
+        Ok(())
+    }
+
+    async fn copy_file(&self, file: Blob) -> Result<Blob, BlobError> {
         let (from, to) = (store(&self.source)?, store(&self.target)?);
         if tree_path(&file.uri).is_some() {
             let dir = self.attempt_dir(0).await?;
@@ -181,8 +215,12 @@ impl FileCopier {
         };
         let copies = files.into_iter().enumerate().map(async |(index, file)| {
             match self.place(&file).await? {
-                Place::Stored(file) => file_list::copy(from, to, &dir, index, file).await,
-                _ => Ok(file),
+                Place::Stored(file) => {
+                    let copy = file_list::copy(from, to, &dir, index, file).await?;
+                    self.check_served(&copy.uri).await.map(|()| copy)
+                }
+                Place::Shared(name) => self.check_served(&name).await.map(|()| file),
+                Place::Outside | Place::List(_) => Ok(file),
             }
         });
         let copies = stream::iter(copies)
@@ -234,7 +272,7 @@ impl FileCopier {
         }
         let is_shared = !is_own && is_same_file(from, store(&self.target)?, &file.uri).await?;
         Ok(match is_shared {
-            true => Place::Shared,
+            true => Place::Shared(file.uri),
             false => Place::Stored(Blob { size, ..file }),
         })
     }

@@ -72,6 +72,8 @@ pub struct Cluster {
     pub client: Queue,
     /// The blob store, if there is one. Its error matters only for a job with files.
     pub blobs: Result<Option<Blobs>, Error>,
+    /// The store of its servers, if `blobs` is a direct access, which may lead somewhere else.
+    pub served: Option<Blobs>,
     /// The memory that its state uses and may use, in bytes, if that is known.
     pub memory: Option<(u64, u64)>,
 }
@@ -111,6 +113,8 @@ pub struct Totals {
     pub without_key: u64,
     /// Those whose earlier copy has ended in an unknown way, because it is no longer stored.
     pub removed: u64,
+    /// Those that were added again, because their earlier copy was cancelled.
+    pub revived: u64,
     /// The jobs that have died in the source during the move.
     pub died: u64,
     /// The jobs that still waited in the source at the last step.
@@ -261,6 +265,7 @@ impl Move {
             self.totals.jobs += 1;
             self.totals.jobs_with_files += u64::from(job.has_files);
             self.totals.removed += u64::from(job.is_removed);
+            self.totals.revived += u64::from(job.is_revived);
             self.totals.merged += u64::from(job.is_merged);
             self.totals.without_key += u64::from(job.has_lost_key);
             self.totals.waiting = self.totals.waiting.saturating_sub(1);

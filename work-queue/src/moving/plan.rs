@@ -8,16 +8,20 @@ use super::page::Page;
 use super::settings::{self, TargetQueue};
 use super::{Bug, Cluster, LATE, Move, Totals, obstacles};
 use crate::check;
-use crate::machine::{Command, JobView, QueueView, Rule, limits};
+use crate::machine::{Command, JobView, NewJob, QueueView, Rule, limits};
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::planted::is_active;
 use quorate_core::text::count;
 use quorate_core::types::{LogTime, Name};
+use std::collections::HashMap;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The approximate memory of a copy and its mark in the target, in addition to its texts. `make bench-move` shows the sum.
 const COPY_MEMORY: u64 = 990;
+/// The number of fairness keys whose jobs are counted, which bounds the memory. The jobs of a further key wait for room instead.
+const KEYS_MAX: usize = 100_000;
 
 /// A move that nothing prevents.
 #[derive(Debug)]
@@ -51,6 +55,24 @@ struct Survey {
     memory: u64,
     /// Whether one may have a copy that the target no longer recognizes.
     is_late: bool,
+    /// The number and the size of the copies for each fairness key.
+    keys: HashMap<Arc<str>, [u64; 2]>,
+}
+
+impl Survey {
+    fn count_key(&mut self, job: &NewJob) {
+        if let Some(key) = job.sharing.as_ref().and_then(|it| it.fairness_key.as_ref())
+            && (self.keys.len() < KEYS_MAX || self.keys.contains_key(key))
+        {
+            let [jobs, bytes] = self.keys.entry(Arc::clone(key)).or_default();
+            (*jobs, *bytes) = (*jobs + 1, *bytes + job.bytes() as u64);
+        }
+    }
+
+    /// Returns the most jobs, and the most bytes, that any fairness key has.
+    fn largest_key(&self) -> [u64; 2] {
+        [0, 1].map(|at| self.keys.values().map(|it| it[at]).max().unwrap_or(0))
+    }
 }
 
 async fn id_of(cluster: &Cluster) -> Result<String, Error> {
@@ -155,6 +177,7 @@ impl Plan {
                 self.totals.jobs += 1;
                 self.totals.jobs_with_files += u64::from(!view.job.inputs.is_empty());
                 survey.bytes += copy.job.bytes() as u64;
+                survey.count_key(&copy.job);
                 survey.begun += u64::from(!view.attempts.is_empty());
                 survey.with_origin += u64::from(view.origin.is_some());
                 survey.memory += COPY_MEMORY + (copy.job.bytes() - copy.job.payload.len()) as u64;
@@ -207,15 +230,29 @@ impl Plan {
         let held = existing.as_ref().filter(|_| !self.queue.paused);
         let jobs = self.totals.jobs + held.map_or(0, |it| it.counts.unfinished() + it.held_dead);
         let bytes = survey.bytes + held.map_or(0, |it| it.bytes);
-        for (what, needed, max) in [
-            ("jobs", jobs, settings.max_jobs),
-            ("bytes", bytes, settings.max_bytes),
+        let [key_jobs, key_bytes] = survey.largest_key();
+        for (what, option, needed, max) in [
+            ("jobs", "jobs", jobs, Some(settings.max_jobs)),
+            ("bytes", "bytes", bytes, Some(settings.max_bytes)),
+            (
+                "jobs of one fairness key",
+                "jobs-per-key",
+                key_jobs,
+                settings.max_jobs_per_key,
+            ),
+            (
+                "bytes of one fairness key",
+                "bytes-per-key",
+                key_bytes,
+                settings.max_bytes_per_key,
+            ),
         ] {
+            let max = max.unwrap_or(u64::MAX);
             ensure!(
                 needed <= max,
                 NotEmpty,
                 "queue {name} would contain {needed} {what} in {to}, but its limit is {max}; raise it with \
-                 `quorate queue set {name} --max-{what} N --context {owner}`"
+                 `quorate queue set {name} --max-{option} N --context {owner}`"
             );
         }
         Ok(())

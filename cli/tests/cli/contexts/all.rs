@@ -105,6 +105,11 @@ fn the_doctor_finds_double_schedules_and_distant_workers() {
     ]);
     assert_eq!(across(&home.json(1, "doctor --all-contexts")), expected);
 
+    home.ends(1, "doctor --all-contexts", "queue move distant");
+    west.ends(0, &["queue", "pause", "distant"]);
+    let advice = home.ends(1, "doctor --all-contexts", "paused there");
+    assert!(!advice.contains("queue move"), "{advice}");
+
     // The cluster does not know the queue of this worker, because it does not exist there.
     let _early = home.start("work unserved --context west --work-dir work -- true");
     until("it has connected", || {

@@ -231,6 +231,19 @@ async fn two_moves_at_once_add_each_job_once() {
 }
 
 #[tokio::test]
+async fn a_cancelled_copy_that_is_added_again_is_counted() {
+    let (east, west, _dir) = clusters().await;
+    fill(&east, "q").await;
+    interrupt(&east, &west, None).await;
+    let copies = west.live("q").await;
+    for copy in [&copies[0], &copies[2]] {
+        west.client.cancel(copy.id).await.unwrap();
+    }
+    assert_eq!(move_all(&east, &west).await.revived, 2);
+    assert_eq!(move_all(&west, &east).await.revived, 0);
+}
+
+#[tokio::test]
 async fn moves_in_opposite_directions_do_not_cancel_both_jobs() {
     let (east, west, _dir) = clusters().await;
     let job = east.client.job("q", &1).dedupe_key("k").enqueue().await;

@@ -23,6 +23,7 @@ async fn clusters() -> (Cluster, Cluster, TempDir) {
             name: name.to_owned(),
             client: Queue::in_memory().await.unwrap().blobs(blobs.clone()),
             blobs: Ok(Some(blobs)),
+            served: None,
             memory: None,
         }
     };

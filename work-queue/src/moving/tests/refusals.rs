@@ -81,6 +81,43 @@ async fn a_missing_file_and_a_target_without_room_are_refused() {
 }
 
 #[tokio::test]
+async fn a_context_with_another_store_than_its_servers_is_refused() {
+    let (east, west, dir) = clusters().await;
+    let file = east.store().put("a", "a".into()).await.unwrap();
+    east.client
+        .job("q", &1)
+        .input(file)
+        .enqueue()
+        .await
+        .unwrap();
+    let typo = Blobs::open(&format!("file://{}/wset", dir.path().display())).unwrap();
+    let with_store = |store: &Blobs| Cluster {
+        blobs: Ok(Some(store.clone())),
+        served: Some(west.store().clone()),
+        ..west.clone()
+    };
+    for wrong in [&typo, east.store()] {
+        assert_refused(&east, &with_store(wrong), "another blob store").await;
+    }
+    assert_eq!(move_all(&east, &with_store(west.store())).await.jobs, 1);
+}
+
+#[tokio::test]
+async fn more_jobs_of_a_fairness_key_than_the_target_takes_are_refused() {
+    let (east, west, _dir) = clusters().await;
+    for key in ["a", "b", "b"] {
+        let job = east.client.job("q", &1).fairness_key(key);
+        job.enqueue().await.unwrap();
+    }
+    east.set("q", |it| it.max_jobs_per_key = Some(1)).await;
+    assert_refused(&east, &west, "--max-jobs-per-key N --context east").await;
+    west.set("q", |it| it.max_bytes_per_key = Some(1)).await;
+    assert_refused(&east, &west, "--max-bytes-per-key N --context west").await;
+    west.set("q", |it| it.max_jobs_per_key = Some(2)).await;
+    assert_eq!(move_all(&east, &west).await.jobs, 3);
+}
+
+#[tokio::test]
 async fn a_move_stops_at_a_new_batch_or_when_the_pause_ends() {
     let (east, west, _dir) = clusters().await;
     east.client.enqueue("q", &1).await.unwrap();
