@@ -80,7 +80,7 @@ fn the_remedies_of_a_watched_run_name_the_context() {
     let dev = Dev::start();
     let home = Home::with(&[("q", &dev.api)]);
     home.write("p.toml", "[[stages]]\nname = 's'\ncommand = ['false']");
-    let _watcher = home.start("pipeline run p.toml 1 --context q");
+    let _watcher = home.start("pipeline run p.toml 1 --watch --context q");
     until("it advises a worker", || {
         let log = std::fs::read_to_string(home.path("log")).unwrap();
         log.contains("`quorate --context q pipeline work")

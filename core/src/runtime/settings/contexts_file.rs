@@ -142,11 +142,17 @@ impl ContextsFile {
             }
             variables.insert(name.clone(), text);
         }
-        // A file that is named must exist. Without the default one, the role of the host would replace the profile.
+        // Without the file, the role of the host would replace the profile.
         if variables.contains_key("AWS_PROFILE") && !variables.contains_key(PROFILES) {
             let home = with_home(variables.get("HOME").map_or("~", |it| it))?;
-            let file = home.join(".aws/credentials").display().to_string();
-            variables.insert(PROFILES.to_owned(), file);
+            let file = home.join(".aws/credentials");
+            let shown = file.display().to_string();
+            if !file.exists() {
+                return Err(format!(
+                    "AWS_PROFILE needs the keys in {shown}; create that file, or name another one with {PROFILES}"
+                ));
+            }
+            variables.insert(PROFILES.to_owned(), shown);
         }
         Ok(variables)
     }
