@@ -244,7 +244,6 @@ async fn a_limit_on_concurrency_holds_across_both_clusters() {
 #[tokio::test]
 async fn a_full_target_gets_jobs_as_its_workers_make_room() {
     let (east, west, _dir) = clusters().await;
-    west.set("q", |it| it.max_jobs_per_key = Some(3)).await;
     for number in 0..5 {
         east.client
             .job("q", &number)
@@ -254,6 +253,7 @@ async fn a_full_target_gets_jobs_as_its_workers_make_room() {
             .unwrap();
     }
     let mut moving = start("q", &east, &west).await.unwrap();
+    west.set("q", |it| it.max_jobs_per_key = Some(3)).await;
     assert_eq!(finish(&mut moving).await.unwrap_err().code, Code::OverQuota);
     assert_eq!(east.numbers("q").await, [3, 4]);
     west.work("q").await;
