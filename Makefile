@@ -20,7 +20,7 @@ export INPUT
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --target-dir "$(TARGET)" --no-default-features -p transcode
 RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-move bench-postgres lint features package install-test deny clean
+.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-rabbitmq bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-move bench-postgres lint features package install-test deny clean
 
 include tests/steps.mk tests/soak.mk
 
@@ -161,6 +161,14 @@ profile: ## show the processor time of a job in each layer; needs perf and Pytho
 	command -v perf > /dev/null || { echo 'perf is missing: apt-get install linux-perf' >&2; exit 69; }
 	RUSTFLAGS='-C force-frame-pointers=yes' $(CARGO) build --release --target-dir $(TARGET)/profile -p quorate -p quorate-bench
 	tools/profile-jobs.py $(TARGET)/profile/release/quorate-bench
+
+bench-rabbitmq: ## compare the work queue with a quorum queue of RabbitMQ, for three sizes of jobs; needs micromamba
+	programs=$$(tools/install-conda.sh rabbitmq rabbitmq-server=4.2)
+	$(CARGO) build --release -p quorate -p quorate-bench --features quorate-bench/rabbitmq
+	for load in '256 --jobs 100000' '8192 --jobs 50000' '65536 --jobs 10000'; do
+	    echo "--payload $$load"
+	    PATH=$$programs:$$PATH $(TARGET)/release/quorate bench rabbitmq --rounds 3 --singles 200 --payload $$load
+	done
 
 bench-nats: ## compare the work queue with NATS JetStream; needs nats-server
 	command -v nats-server > /dev/null || { echo 'nats-server is missing: apt-get install nats-server' >&2; exit 69; }

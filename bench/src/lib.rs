@@ -4,7 +4,7 @@ mod election;
 mod latency;
 mod nodes;
 mod output;
-#[cfg(feature = "peers")]
+#[cfg(any(feature = "peers", feature = "rabbitmq"))]
 mod peers;
 mod pipeline;
 mod plot;
@@ -15,7 +15,7 @@ mod simulated;
 mod timer;
 
 pub use latency::{Latency, Summary};
-pub use report::{Accounting, Load, NodeReport, Outage, Phase, Report};
+pub use report::{Accounting, DiskUse, Load, NodeReport, Outage, Phase, Report};
 
 use anyhow::bail;
 use clap::{Parser, Subcommand};
@@ -53,9 +53,11 @@ enum Command {
     Election(election::Election),
     Scatter(scatter::Scatter),
     #[cfg(feature = "peers")]
-    Etcd(peers::Etcd),
+    Etcd(peers::etcd::Etcd),
     #[cfg(feature = "peers")]
-    Nats(peers::Nats),
+    Nats(peers::nats::Nats),
+    #[cfg(feature = "rabbitmq")]
+    Rabbitmq(peers::rabbitmq::Rabbitmq),
 }
 
 /// A measurement that found a broken promise, such as a lost job.
@@ -82,6 +84,8 @@ pub fn main() -> ExitCode {
         Command::Etcd(command) => command.run(format),
         #[cfg(feature = "peers")]
         Command::Nats(command) => command.run(format),
+        #[cfg(feature = "rabbitmq")]
+        Command::Rabbitmq(command) => command.run(format),
     };
     let Err(error) = done else {
         return ExitCode::SUCCESS;

@@ -1,4 +1,4 @@
-//! The report of a run. `quorate bench work-queue -o json` and the benchmark of NATS print it.
+//! The report of a run. `quorate bench work-queue -o json` and the comparisons with other queues print it.
 
 use super::latency::{Latency, Summary};
 use serde::{Deserialize, Serialize};
@@ -80,6 +80,24 @@ impl NodeReport {
     }
 }
 
+/// What the servers wrote to the disk while jobs were enqueued.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct DiskUse {
+    /// Bytes that a server wrote for each byte of a payload, on average.
+    pub written_per_byte: f64,
+    /// The rate of all servers together.
+    pub bytes_per_second: f64,
+    /// The rate of the disk itself, with a file for each server that is synced after each MiB.
+    pub synced_bytes_per_second: f64,
+}
+
+impl DiskUse {
+    /// Returns the share of the disk's own rate that the servers reached.
+    pub(crate) fn percent(&self) -> f64 {
+        100.0 * self.bytes_per_second / self.synced_bytes_per_second
+    }
+}
+
 /// Whether every acknowledged job was completed exactly once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accounting {
@@ -111,7 +129,7 @@ pub struct Outage {
 /// The report of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// The measured system: `quorate` or `nats`.
+    /// The measured system: `quorate`, `rabbitmq` or `nats`.
     pub system: String,
     /// The client that generated the load.
     pub transport: String,
@@ -127,6 +145,8 @@ pub struct Report {
     pub one_in_flight: Summary,
     /// Resources that each server used.
     pub servers: Vec<NodeReport>,
+    /// Present if the system has counted the writes of the servers.
+    pub disk: Option<DiskUse>,
     /// Processor time of the load generator.
     pub driver_cpu_seconds: f64,
     /// The jobs that were acknowledged, completed and lost.

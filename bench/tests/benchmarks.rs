@@ -96,6 +96,17 @@ fn every_acknowledged_job_is_completed_once_by_each_client() {
 
 #[test]
 #[ignore = "takes long; `make test-full` runs it"]
+fn each_node_writes_each_byte_of_a_payload() {
+    let dir = env!("CARGO_TARGET_TMPDIR");
+    let report = bench(&["--jobs", "200", "--payload", "65536", "--data-dir", dir]);
+    let disk = report.disk.unwrap();
+    // The slowest node may lag behind at the end.
+    assert!((0.6..3.0).contains(&disk.written_per_byte), "{disk:?}");
+    assert!(disk.synced_bytes_per_second > 0.0, "{disk:?}");
+}
+
+#[test]
+#[ignore = "takes long; `make test-full` runs it"]
 fn a_killed_leader_loses_no_job_and_completes_none_twice() {
     for transport in [&[][..], &["--http"]] {
         let report = bench(&[&["--kill-leader", "1", "--rate", "500"], transport].concat());

@@ -1,13 +1,16 @@
-//! Comparisons with other systems on the same host, in alternating rounds. They need the feature `peers`.
+//! Comparisons with other systems on the same host, in alternating rounds. They need the feature `peers` or `rabbitmq`.
 
-mod etcd;
-mod nats;
+#[cfg(feature = "rabbitmq")]
+mod amqp;
+#[cfg(feature = "peers")]
+pub(crate) mod etcd;
+#[cfg(feature = "peers")]
+pub(crate) mod nats;
+#[cfg(feature = "rabbitmq")]
+pub(crate) mod rabbitmq;
+mod rates;
 
-pub(crate) use etcd::Etcd;
-pub(crate) use nats::Nats;
-
-use crate::{Server, clean_command, free_ports, temp_dir};
-use std::path::Path;
+use crate::Server;
 use tempfile::TempDir;
 
 /// Number of servers of each system.
@@ -25,19 +28,20 @@ struct Servers {
 impl Servers {
     /// Starts three servers. `args` returns the arguments of a server from its index, its directory, the ports for
     /// clients, and the ports for the other servers.
+    #[cfg(feature = "peers")]
     fn start(
         name: &str,
-        program: &Path,
-        data_dir: Option<&Path>,
+        program: &std::path::Path,
+        data_dir: Option<&std::path::Path>,
         args: impl Fn(usize, &str, &[u16], &[u16]) -> Vec<String>,
     ) -> std::io::Result<Self> {
-        let data = temp_dir(data_dir, "quorate-bench-")?;
-        let ports = free_ports(2 * NODES)?;
+        let data = crate::temp_dir(data_dir, "quorate-bench-")?;
+        let ports = crate::free_ports(2 * NODES)?;
         let (clients, peers) = ports.split_at(NODES);
         let start = |node| {
             let name = format!("{name}-{node}");
             let dir = data.path().join(&name);
-            let mut command = clean_command(program);
+            let mut command = crate::clean_command(program);
             command.args(args(node, &dir.to_string_lossy(), clients, peers));
             let log = data.path().join(format!("{name}.log"));
             Server::start(&name, command, log)

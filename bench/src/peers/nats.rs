@@ -5,11 +5,11 @@
 //! **before** it syncs them (its `sync_interval` is two minutes), but Quorate after a majority has synced. NATS keeps
 //! this advantage here.
 
-use super::{NODES, Servers};
-use crate::output::{Format, columns, note, row};
+use super::{NODES, Servers, rates};
+use crate::output::{Format, note};
 use crate::queue::ledger::Ledger;
 use crate::queue::transport::{Failed, Lane, Transport};
-use crate::queue::{WorkQueue, body};
+use crate::queue::{Target, WorkQueue, body};
 use crate::{Latency, Report};
 use anyhow::{Context as _, Result, bail};
 use async_nats::ConnectOptions;
@@ -20,7 +20,6 @@ use async_trait::async_trait;
 use clap::Args;
 use futures::TryStreamExt as _;
 use quorate_core::lock;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -57,7 +56,7 @@ impl Nats {
                 reports.push(crate::block_on(self.load.measure())?);
             }
         }
-        format.print(&reports, |reports| table(reports))
+        format.print(&reports, |reports| rates::table(reports))
     }
 
     /// Measures plain acknowledgements, which NATS does not confirm, or confirmed ones.
@@ -94,64 +93,16 @@ impl Nats {
         };
         let name = if confirm { "confirmed" } else { "plain" };
         let mut report = load
-            .put_load(("nats", name), Arc::new(client), None)
+            .put_load(
+                ("nats", name),
+                Arc::new(client),
+                Target::Peer(&cluster.servers),
+            )
             .await?;
         report.nodes = u32::try_from(NODES)?;
         report.servers = cluster.servers.iter().map(crate::NodeReport::of).collect();
         Ok(report)
     }
-}
-
-/// Formats the medians of each client, and the ratios of Quorate to NATS.
-fn table(reports: &[Report]) -> String {
-    let mut clients = BTreeMap::<String, Vec<&Report>>::new();
-    for report in reports {
-        let client = format!("{}, {}", report.system, report.transport);
-        clients.entry(client).or_default().push(report);
-    }
-    let medians: Vec<(String, [f64; 5])> = clients
-        .into_iter()
-        .map(|(client, reports)| (client, medians(&reports)))
-        .collect();
-    let mut rows = vec![row![
-        "",
-        "enqueue/s",
-        "lease+complete/s",
-        "enqueue p99 ms",
-        "one in flight p50 ms",
-        "servers CPU s"
-    ]];
-    let cells = |name: String, values: [f64; 5], digits: usize| {
-        let values = values.map(|value| format!("{value:.digits$}"));
-        std::iter::once(name).chain(values).collect()
-    };
-    for (client, values) in &medians {
-        rows.push(cells(client.clone(), *values, 1));
-    }
-    let is_nats = |(client, _): &&(String, [f64; 5])| client.starts_with("nats");
-    for (client, ours) in medians.iter().filter(|client| !is_nats(client)) {
-        for (peer, theirs) in medians.iter().filter(is_nats) {
-            let ratios = std::array::from_fn(|i| ours[i] / theirs[i]);
-            rows.push(cells(format!("{client} / {peer}"), ratios, 2));
-        }
-    }
-    columns(1, &rows)
-}
-
-fn medians(reports: &[&Report]) -> [f64; 5] {
-    let values: [fn(&Report) -> f64; 5] = [
-        |report| report.enqueue.per_second,
-        |report| report.cycle.per_second,
-        |report| report.enqueue.latency.p99_ms,
-        |report| report.one_in_flight.p50_ms,
-        |report| report.servers.iter().map(|server| server.cpu_seconds).sum(),
-    ];
-    values.map(|value| {
-        let mut values: Vec<f64> = reports.iter().map(|report| value(report)).collect();
-        values.sort_by(f64::total_cmp);
-        // The lower one of two middle values.
-        values[(values.len() - 1) / 2]
-    })
 }
 
 /// Connects to a server, and waits until the cluster has the stream and its consumer.

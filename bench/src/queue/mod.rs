@@ -5,6 +5,7 @@
 pub(crate) mod body;
 mod client;
 mod deep;
+mod disk;
 mod gaps;
 mod grpc;
 mod http;
@@ -22,7 +23,9 @@ pub(crate) mod transport;
 
 use crate::nodes::{Nodes, quorate};
 use crate::output::{Format, columns, note, row};
-use crate::{Accounting, BrokenPromise, Load as LoadReport, Outage, Phase, Report, Summary, Usage};
+use crate::{
+    Accounting, BrokenPromise, Load as LoadReport, Outage, Phase, Report, Server, Summary, Usage,
+};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use gaps::Gaps;
@@ -176,6 +179,27 @@ pub(crate) struct WorkQueue {
     program: Option<PathBuf>,
 }
 
+/// The servers under a load.
+pub(crate) enum Target<'a> {
+    /// Our own nodes, which the load may kill.
+    Nodes(&'a mut Nodes),
+    /// The servers of another system, as far as the benchmark has started them.
+    Peer(&'a [Server]),
+}
+
+impl Target<'_> {
+    fn usage(&self) -> Vec<Usage> {
+        match self {
+            Self::Nodes(nodes) => nodes.usage(),
+            Self::Peer(servers) => servers.iter().map(Server::usage).collect(),
+        }
+    }
+
+    fn written_bytes(&self) -> u64 {
+        self.usage().iter().map(|it| it.written_bytes).sum()
+    }
+}
+
 /// Parses the number of nodes of a cluster.
 pub(crate) fn node_count(text: &str) -> Result<u32, String> {
     match text {
@@ -245,7 +269,7 @@ impl Experiment {
 }
 
 /// Fails if a job was lost or completed twice.
-fn check_accounting(jobs: Accounting) -> Result<()> {
+pub(crate) fn check_accounting(jobs: Accounting) -> Result<()> {
     if jobs.lost + jobs.doubled > 0 {
         let text = format!(
             "{} acknowledged jobs are lost and {} were completed twice; please report this bug with the command line",
@@ -341,18 +365,18 @@ impl WorkQueue {
     pub(crate) async fn measure(&self) -> Result<Report> {
         let mut nodes = self.start().await?;
         let (name, transport) = (self.transport_name(), self.transport(&nodes).await?);
-        let load = self.put_load(("quorate", name), transport, Some(&mut nodes));
+        let load = self.put_load(("quorate", name), transport, Target::Nodes(&mut nodes));
         let mut report = load.await?;
         report.servers = nodes.reports().await;
         Ok(report)
     }
 
-    /// Puts the load on a system with a client, whose names are in the report, and kills leaders of `nodes`.
+    /// Puts the load on a system with a client, whose names are in the report, and kills the leaders of our own nodes.
     pub(crate) async fn put_load(
         &self,
         (system, client): (&str, &str),
         transport: Arc<dyn Transport>,
-        nodes: Option<&mut Nodes>,
+        mut target: Target<'_>,
     ) -> Result<Report> {
         let driver = Usage::own().cpu_seconds;
         let load = self.new_load(transport, JOBS_MAX);
@@ -363,7 +387,10 @@ impl WorkQueue {
             note(format!("a backlog of {} jobs", self.backlog));
             load.enqueue(Until::Jobs(self.backlog)).await?;
         }
-        let (enqueue, cycle, outage) = self.load(nodes, &load).await?;
+        let (enqueue, cycle, outage, written) = self.load(&mut target, &load).await?;
+        let driver_cpu_seconds = Usage::own().cpu_seconds - driver;
+        let written = (u32::try_from(target.usage().len())?, written);
+        let disk = disk::measure(&enqueue, self.payload, written, self.data_dir.as_deref());
         Ok(Report {
             system: system.to_owned(),
             transport: client.to_owned(),
@@ -378,18 +405,20 @@ impl WorkQueue {
             cycle,
             one_in_flight,
             servers: Vec::new(),
-            driver_cpu_seconds: Usage::own().cpu_seconds - driver,
+            disk: disk.context("cannot measure the rate of the disk")?,
+            driver_cpu_seconds,
             accounting: load.ledger.accounting(),
             outage,
         })
     }
 
+    /// Also returns the bytes that the servers write during the first phase, unless they are killed.
     async fn load(
         &self,
-        nodes: Option<&mut Nodes>,
+        target: &mut Target<'_>,
         load: &Load,
-    ) -> Result<(Phase, Phase, Option<Outage>)> {
-        if let Some(nodes) = nodes
+    ) -> Result<(Phase, Phase, Option<Outage>, u64)> {
+        if let Target::Nodes(nodes) = target
             && self.kill_leader > 0
         {
             note(format!(
@@ -398,17 +427,19 @@ impl WorkQueue {
             ));
             let rate = (self.rate > 0).then_some(self.rate);
             let (enqueue, cycle, outage) = kills::run(nodes, load, self.kill_leader, rate).await?;
-            return Ok((enqueue, cycle, Some(outage)));
+            return Ok((enqueue, cycle, Some(outage), 0));
         }
         note("enqueueing");
         let until = match self.seconds {
             Some(seconds) => Until::Time(Duration::from_secs(seconds)),
             None => Until::Jobs(self.jobs),
         };
+        let before = target.written_bytes();
         let enqueue = load.enqueue(until).await?;
+        let written = target.written_bytes().saturating_sub(before);
         note("leasing and completing");
         let cycle = load.drain(enqueue.jobs).await?;
-        Ok((enqueue, cycle, None))
+        Ok((enqueue, cycle, None, written))
     }
 }
 
@@ -454,9 +485,17 @@ fn table(report: &Report) -> String {
     }
     servers.push(row!["load", format!("{:.2}", report.driver_cpu_seconds)]);
 
+    let disk = report.disk.map(|disk| {
+        format!(
+            "\ndisk        {:.2} bytes written by a node for each byte enqueued; all wrote {:.0} MB/s, {:.0}% of the disk's synced rate",
+            disk.written_per_byte,
+            disk.bytes_per_second / 1e6,
+            disk.percent()
+        )
+    });
     let (load, jobs) = (&report.load, report.accounting);
     format!(
-        "{}\n{}\nload        {} × {} in flight, {} B, backlog {}, {} to {} nodes\n\
+        "{}\n{}\nload        {} × {} in flight, {} B, backlog {}, {} to {} nodes{}\n\
          accounting  {} acknowledged, {} completed, {} lost, {} doubled, {} redelivered, {} of unknown outcome",
         columns(1, &rows),
         columns(1, &servers),
@@ -466,6 +505,7 @@ fn table(report: &Report) -> String {
         load.backlog,
         report.transport,
         report.nodes,
+        disk.unwrap_or_default(),
         jobs.acknowledged,
         jobs.completed,
         jobs.lost,

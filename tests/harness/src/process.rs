@@ -33,6 +33,8 @@ pub struct Usage {
     pub cpu_seconds: f64,
     /// Resident memory, in bytes.
     pub rss_bytes: u64,
+    /// Bytes that its current run has written to disks, in whole pages.
+    pub written_bytes: u64,
 }
 
 /// Returns a command that inherits only `PATH`, and no settings of the caller's shell.
@@ -179,9 +181,12 @@ impl Usage {
 
 fn usage_of(pid: u32) -> Usage {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    let written = io.lines().find_map(|it| it.strip_prefix("write_bytes: "));
     Usage {
         cpu_seconds: cpu_ticks(&stat).unwrap_or(0.0) / TICKS_PER_SECOND,
         rss_bytes: memory(pid, "VmRSS:").unwrap_or(0),
+        written_bytes: written.and_then(|it| it.parse().ok()).unwrap_or(0),
     }
 }
 

@@ -103,7 +103,9 @@ impl Postgres {
         let mut nodes = options.start().await?;
         let names = ("quorate", options.transport_name());
         let transport = options.transport(&nodes).await?;
-        let mut quorate = options.put_load(names, transport, None).await?;
+        let mut quorate = options
+            .put_load(names, transport, super::Target::Peer(&[]))
+            .await?;
         quorate.servers = nodes.reports().await;
 
         note("from a commit to the worker");
@@ -125,7 +127,10 @@ impl Postgres {
         note(format!("a job table with {}", inserts.name()));
         let table = JobTable::create(database, &self.load, self.pool, inserts).await?;
         let names = ("table", inserts.name());
-        let mut report = self.load.put_load(names, Arc::new(table), None).await?;
+        let mut report = self
+            .load
+            .put_load(names, Arc::new(table), super::Target::Peer(&[]))
+            .await?;
         report.nodes = 1;
         // Otherwise, its vacuum would slow the next system down.
         database.drop_schema().await?;
