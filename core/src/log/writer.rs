@@ -64,6 +64,8 @@ pub struct Log<D: Disk> {
     seq: u64,
     /// The frames that wait for the next sync, which adds their headers. All except the last one are full.
     waiting: VecDeque<Frame>,
+    /// The memory of the last frame. The kernel would have to clear new pages for each large one.
+    spare: Vec<u8>,
     /// Whether older files may have become unnecessary, because a synced write has recorded a snapshot or a new segment has
     /// started.
     may_free_files: bool,
@@ -119,8 +121,11 @@ impl<D: Disk> Log<D> {
             Some(frame) if frame.bytes.len() < FRAME_BYTES => frame,
             full => {
                 self.waiting.extend(full);
+                let mut bytes = std::mem::take(&mut self.spare);
+                bytes.clear();
+                bytes.resize(frame::HEADER_BYTES, 0);
                 Frame {
-                    bytes: frame::begin(),
+                    bytes,
                     highest: LogIndex(0),
                     records_snapshot: false,
                 }
@@ -279,6 +284,9 @@ impl<D: Disk> Log<D> {
         self.current.len += frame.bytes.len() as u64;
         self.current.highest = self.current.highest.max(frame.highest);
         self.may_free_files |= frame.records_snapshot;
+        if frame.bytes.capacity() <= FRAME_BYTES {
+            self.spare = frame.bytes;
+        }
         match self.watermark_file.write(self.watermark()) {
             // The frame is durable without the watermark.
             Err(LogError::Full { .. }) => Ok(()),

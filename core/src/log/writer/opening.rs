@@ -137,6 +137,7 @@ impl<D: Disk> Log<D> {
             watermark_term: recovered.boot.hard_state.term,
             seq: scan.seq,
             waiting: VecDeque::new(),
+            spare: Vec::new(),
             may_free_files: false,
             clears_suspect_tail: false,
             has_torn_frame: false,

@@ -184,8 +184,10 @@ impl Writer {
                 let written = written.map_err(|_| "the peer does not read its messages")?;
                 written.map_err(|error| error.to_string())?;
             }
+            // Large messages come in runs, and share the memory. Only the next small write frees it.
+            let kept = 2 * buffer.len().max(WRITE_BYTES);
             buffer.clear();
-            buffer.shrink_to(2 * WRITE_BYTES);
+            buffer.shrink_to(kept);
         }
     }
 

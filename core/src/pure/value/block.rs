@@ -90,6 +90,8 @@ impl Block {
         let mut left = Vec::from_iter(ranges.as_slice().iter().rev().cloned());
         std::iter::from_fn(move || {
             let mut block = Self::default();
+            let first = left.last().map_or(0, |range| range.end - range.start);
+            block.bytes.reserve(first.min(bytes_max as u64) as usize);
             while let Some(range) = left.last_mut().filter(|_| block.len() < bytes_max) {
                 let bytes = match source.read(range.start) {
                     Ok(bytes) => bytes,

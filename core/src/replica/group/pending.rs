@@ -94,6 +94,8 @@ pub(super) struct ProposalQueue<C> {
     accepted_bytes: u64,
     /// The proposed entries that are not applied. Those of the current leader term are the last ones.
     proposals: VecDeque<Proposal<C>>,
+    /// The buffer of the last proposed batch. A new one would be copied each time that it grows, into pages that the kernel must clear.
+    spare: Vec<u8>,
 }
 
 impl<C: Serialize> Batch<C> {
@@ -117,6 +119,7 @@ impl<C> Default for ProposalQueue<C> {
             bytes: 0,
             accepted_bytes: 0,
             proposals: VecDeque::new(),
+            spare: Vec::new(),
         }
     }
 }
@@ -159,7 +162,14 @@ impl<C: Serialize> ProposalQueue<C> {
             batch.ops.len() >= ENTRY_OPS_MAX || batch.encoded.len() >= ENTRY_BYTES_MAX
         });
         if full {
-            self.batches.push_back(Batch::default());
+            let mut encoded = std::mem::take(&mut self.spare);
+            encoded.clear();
+            // The next batch probably becomes as large as the one before it.
+            encoded.reserve(self.batches.back().map_or(0, |last| last.encoded.len()));
+            self.batches.push_back(Batch {
+                encoded,
+                ..Batch::default()
+            });
         }
         let batch = self
             .batches
@@ -230,6 +240,7 @@ impl<C: Serialize> ProposalQueue<C> {
             until: None,
             bytes: encoded.len(),
         });
+        self.spare = encoded;
     }
 
     /// Returns the entries *in flight*, which were proposed in the current leader term and are not applied yet.
