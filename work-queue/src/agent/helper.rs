@@ -1,7 +1,7 @@
 //! Chooses the program that supervises commands.
 //!
-//! Each attempt starts a supervisor. The start of a large program such as `quorate` costs more than a short command, because the
-//! loader relocates all its data. `quorate-exec` contains only the supervisor.
+//! Each slot has a supervisor. `quorate-exec` contains nothing else, and so needs less memory than a large program such as
+//! `quorate`, all of whose data the loader relocates.
 
 use quorate_core::supervisor::Helper;
 use std::io;

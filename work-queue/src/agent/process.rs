@@ -10,14 +10,15 @@ use futures::FutureExt as _;
 use futures::future::FusedFuture as _;
 use quorate_core::lock;
 use quorate_core::supervisor::container::ContainerEnd;
+use quorate_core::supervisor::pool::{Launch, Lent};
 use quorate_core::supervisor::{Exit, Isolation, Supervised, script};
 use quorate_core::types::MonoInstant;
 use rustix::process::Uid;
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::pin::pin;
-use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -41,7 +42,9 @@ pub(super) type Variables = Vec<(String, OsString)>;
 /// A running command. All its processes are killed on drop.
 #[derive(Debug)]
 pub(crate) struct Process {
-    command: Supervised,
+    /// Its drop blocks while the command is killed, because the job returns to the queue as soon as its handler is dropped. A task
+    /// could not wait instead, because the runtime may be ending.
+    command: Lent,
     log: Log,
     /// The standard output, if it is the result of the job.
     result: Option<Log>,
@@ -90,30 +93,29 @@ impl Process {
                 .map(|(name, it)| (name.into(), it)),
         );
         of_job.extend(env.into_iter().map(|(name, it)| (name.into(), it)));
-        let (mut command, container, gpus) = if let Some(containers) = setup.place.containers() {
-            let (command, container, gpus) =
-                containers.command(setup, dir.path(), (image, &setup.argv), of_job, deadline);
-            (command, Some(container), Some(gpus))
-        } else {
-            let mut command = setup.helper.command(&setup.argv, deadline, isolation);
-            command.current_dir(dir.path());
-            command.envs(setup.env.iter().cloned()).envs(of_job);
-            (command, None, None)
-        };
-        // The standard library needs this function to start a process in another directory without a fork, which copies the page
-        // tables of the worker. It refers to the function weakly, so a static program contains it only with this reference.
-        #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-        std::hint::black_box(nix::libc::posix_spawn_file_actions_addchdir_np as *const ());
-        match (stdout, &result) {
+        let stdout: OwnedFd = match (stdout, &result) {
             (Some(StdoutUse::Log), _) => match copy("stdout") {
-                None => command.stdout(Stdio::inherit()),
-                copy => command.stdout(pipe(&Log::new(0), copy)?),
+                None => io::stdout().as_fd().try_clone_to_owned()?,
+                copy => pipe(&Log::new(0), copy)?.into(),
             },
-            (_, Some(result)) => command.stdout(pipe(result, None)?),
-            (_, None) => command.stdout(stderr.try_clone()?),
+            (_, Some(result)) => pipe(result, None)?.into(),
+            (_, None) => stderr.try_clone()?.into(),
         };
-        command.stderr(stderr);
-        let started = Supervised::start_in(container, command).await;
+        let (started, gpus) = if let Some(containers) = setup.place.containers() {
+            let (mut command, container, gpus) =
+                containers.command(setup, dir.path(), (image, &setup.argv), of_job, deadline);
+            command.stdout(stdout).stderr(stderr);
+            let started = Supervised::start_in(Some(container), command).await;
+            (started.map(|it| setup.supervisors.lend(it)), Some(gpus))
+        } else {
+            let launch = Launch {
+                argv: setup.argv.clone(),
+                dir: dir.path().into(),
+                env: [setup.env.clone(), of_job].concat(),
+            };
+            let files = [stdout, stderr.into()];
+            (setup.supervisors.start(launch, deadline, files).await, None)
+        };
         let command = started.map_err(|error| script::explain(&setup.argv[0], error))?;
         let memory = match &*setup.place {
             Place::Inside { resources, .. } => {
@@ -219,10 +221,7 @@ impl Process {
 }
 
 impl Drop for Process {
-    /// Blocks while the command is killed, because the job returns to the queue as soon as its handler is dropped. A task could
-    /// not wait instead, because the runtime may be ending.
     fn drop(&mut self) {
-        self.command.kill_blocking();
         if let Some(containers) = self.place.containers()
             && matches!(
                 self.command.container_end(),

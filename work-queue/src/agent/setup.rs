@@ -6,6 +6,7 @@ use super::workdir::AgentDir;
 use super::{Config, StartError, User};
 use crate::blobs::Blobs;
 use quorate_core::error::{Code, Error};
+use quorate_core::supervisor::pool::Pool;
 use quorate_core::supervisor::{Helper, Isolation, script};
 use quorate_core::system::Renames;
 use std::ffi::{OsStr, OsString};
@@ -22,6 +23,7 @@ pub(super) struct Setup {
     /// The environment of the command, without the variables of the job.
     pub(super) env: Vec<(OsString, OsString)>,
     pub(super) helper: Helper,
+    pub(super) supervisors: Arc<Pool>,
     pub(super) dir: AgentDir,
     pub(super) blobs: Option<Blobs>,
     pub(super) renames: Renames,
@@ -52,6 +54,7 @@ impl Setup {
             argv: full,
             env: environment(config, &place),
             place,
+            supervisors: Pool::new(helper.clone(), isolation(config)),
             helper,
             dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
             blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
@@ -63,10 +66,7 @@ impl Setup {
     }
 
     pub(super) fn isolation(&self) -> Isolation {
-        match self.config.user {
-            Some(User { uid, gid, .. }) => Isolation::User { uid, gid },
-            None => Isolation::Isolated,
-        }
+        isolation(&self.config)
     }
 
     /// Returns the total number of frames from the payload.
@@ -74,6 +74,13 @@ impl Setup {
         let pointer = self.config.progress_total.as_deref()?;
         let payload: serde_json::Value = serde_json::from_slice(payload).ok()?;
         payload.pointer(pointer)?.as_f64()
+    }
+}
+
+fn isolation(config: &Config) -> Isolation {
+    match config.user {
+        Some(User { uid, gid, .. }) => Isolation::User { uid, gid },
+        None => Isolation::Isolated,
     }
 }
 

@@ -11,6 +11,7 @@ mod outcomes;
 mod processes;
 mod progress;
 mod project;
+mod supervisors;
 
 use crate::support::{FakeJob, FakeQueue};
 use bytes::Bytes;

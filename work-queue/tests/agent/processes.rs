@@ -5,13 +5,13 @@ use quorate_work_queue::machine::Settlement;
 use std::path::Path;
 use std::time::Duration;
 
-fn is_alive(pid: &str) -> bool {
+pub(super) fn is_alive(pid: &str) -> bool {
     // A zombie that init has not reaped yet runs no code.
     std::fs::read_to_string(format!("/proc/{pid}/stat"))
         .is_ok_and(|stat| !stat.rsplit(") ").next().unwrap_or("Z").starts_with('Z'))
 }
 
-async fn gone(pid: &str) {
+pub(super) async fn gone(pid: &str) {
     for _ in 0..1_000 {
         if !is_alive(pid) {
             return;

@@ -15,6 +15,8 @@ const KILL: &str = "cgroup.kill";
 pub(super) struct ControlGroup {
     parent: PathBuf,
     path: PathBuf,
+    /// Whether this process is in the group.
+    is_inside: bool,
 }
 
 impl ControlGroup {
@@ -25,23 +27,29 @@ impl ControlGroup {
         let mut parents = MOUNTS.map(|mount| Path::new(mount).join(own)).into_iter();
         let parent = parents.find(|parent| parent.join(PROCESSES).exists())?;
         let path = parent.join(format!("quorate-{supervisor}"));
-        Some(Self { parent, path })
+        Some(Self {
+            parent,
+            path,
+            is_inside: false,
+        })
     }
 
     /// Moves this process, a supervisor, to a new control group, to which its new child processes then belong. Returns
     /// `None` if the host does not permit this.
     pub(super) fn enter() -> Option<Self> {
-        let group = Self::of(getpid())?;
+        let mut group = Self::of(getpid())?;
         fs::create_dir(&group.path).ok()?;
         // Linux has had this file since version 5.14.
         let can_kill = group.path.join(KILL).exists();
-        (can_kill && fs::write(group.path.join(PROCESSES), "0").is_ok()).then_some(group)
+        group.is_inside = can_kill && fs::write(group.path.join(PROCESSES), "0").is_ok();
+        group.is_inside.then_some(group)
     }
 
     /// Moves this process back to the parent group, and returns whether that has succeeded. Its child processes stay in this
     /// group.
-    pub(super) fn leave(&self) -> bool {
-        fs::write(self.parent.join(PROCESSES), "0").is_ok()
+    pub(super) fn leave(&mut self) -> bool {
+        self.is_inside = self.is_inside && fs::write(self.parent.join(PROCESSES), "0").is_err();
+        !self.is_inside
     }
 
     pub(super) fn kill(&self) {
@@ -52,6 +60,7 @@ impl ControlGroup {
 
 impl Drop for ControlGroup {
     fn drop(&mut self) {
+        self.leave();
         let _ = fs::remove_dir(&self.path);
     }
 }

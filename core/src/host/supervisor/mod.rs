@@ -11,7 +11,7 @@
 //!
 //! A command can start processes that leave its process group and lose their parent (daemons). Linux then makes the
 //! supervisor their parent (`PR_SET_CHILD_SUBREAPER`), so it finds and kills them too. Where this process may create control
-//! groups, each command has its own. If the command kills its supervisor, this process kills the remaining processes of the
+//! groups, each supervisor has one for its command. If the command kills its supervisor, this process kills the remaining processes of the
 //! command, provided that it has called [`adopt_orphans`].
 //!
 //! The socket is the supervisor's standard input and transmits lines of text: later deadlines or `term` in one
@@ -24,10 +24,15 @@
 //!
 //! If the command is the client of a container engine, the engine and the name of the container precede `--`. The supervisor then
 //! also removes the container, and reports `container N` before the exit.
+//!
+//! The supervisors of a worker can run several commands, one after the other; see `pool.rs`.
 
 #[doc(hidden)]
 pub mod container;
 mod control_group;
+mod inbox;
+#[doc(hidden)]
+pub mod pool;
 mod process;
 #[doc(hidden)]
 pub mod script;
@@ -60,6 +65,9 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 /// The hidden subcommand that starts a supervisor.
 pub const SUBCOMMAND: &str = "__exec";
 
+/// The argument that replaces the deadline for a supervisor of a pool.
+const POOL: &str = "pool";
+
 /// The interval at which the supervisor receives the current deadline.
 const EXTEND_INTERVAL: Duration = Duration::from_millis(100);
 /// The time that a supervisor has to report the end of its command after the deadline. Then it is killed, because the
@@ -72,6 +80,8 @@ const END_INTERVAL: Duration = Duration::from_millis(1);
 /// The maximum length of a line from the supervisor. The limit is needed because a command can open the file descriptors of its
 /// supervisor, and write to them.
 const REPORT_BYTES_MAX: usize = 64;
+/// The exit code of a supervisor that does not understand its arguments.
+const EXIT_USAGE: u8 = 2;
 /// The exit code of a supervisor that has received SIGTERM, SIGINT or SIGHUP (EX_TEMPFAIL of sysexits.h).
 const EXIT_SIGNALED: u8 = 75;
 
@@ -228,6 +238,10 @@ pub struct Supervised {
     exit: Option<Exit>,
     was_killed: bool,
     was_signaled: bool,
+    /// Whether the supervisor belongs to a pool.
+    may_stay: bool,
+    /// Whether the supervisor has no command, and waits for one.
+    is_idle: bool,
     /// The last deadline that was sent to the supervisor. Initially, this is the start time.
     deadline: MonoInstant,
     container: Option<Container>,
@@ -247,8 +261,21 @@ impl Supervised {
     #[doc(hidden)]
     pub async fn start_in(
         container: Option<Container>,
+        command: tokio::process::Command,
+    ) -> io::Result<Self> {
+        let mut new = Self::spawn(container, command)?;
+        new.started().await?;
+        Ok(new)
+    }
+
+    fn spawn(
+        container: Option<Container>,
         mut command: tokio::process::Command,
     ) -> io::Result<Self> {
+        // The standard library needs this function to start a process in another directory without a fork. It refers to the
+        // function weakly, so a static program contains it only with this reference.
+        #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+        std::hint::black_box(nix::libc::posix_spawn_file_actions_addchdir_np as *const ());
         let (socket, stdin) = std::os::unix::net::UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let (reports, control) = UnixStream::from_std(socket)?.into_split();
@@ -268,7 +295,7 @@ impl Supervised {
         };
         // This closes the copies of the socket and the output in this process.
         drop(command);
-        let mut started = Self {
+        Ok(Self {
             supervisor,
             pid,
             reports: FramedRead::new(reports, LinesCodec::new_with_max_length(REPORT_BYTES_MAX)),
@@ -277,15 +304,21 @@ impl Supervised {
             exit: None,
             was_killed: false,
             was_signaled: false,
+            may_stay: false,
+            is_idle: false,
             deadline: clock::boottime(),
             container,
             container_end: None,
-        };
-        match started.next_report().await? {
-            ("pid", pid) => started.group = Pid::from_raw(pid),
+        })
+    }
+
+    /// Waits until the supervisor has started the command.
+    async fn started(&mut self) -> io::Result<()> {
+        match self.next_report().await? {
+            ("pid", pid) => self.group = Pid::from_raw(pid),
             (_, error) => return Err(io::Error::from_raw_os_error(error)),
         }
-        Ok(started)
+        Ok(())
     }
 
     /// Waits for the exit of the command. Until then, the command may run until the time that `deadline` returns, which
@@ -319,8 +352,13 @@ impl Supervised {
                 _ = extend.tick() => self.extend(deadline()),
             }
         };
-        let status = self.supervisor.wait().await?;
-        self.was_signaled = status.code() == Some(EXIT_SIGNALED.into());
+        if self.may_stay && !self.is_idle {
+            self.is_idle = self.stays().await;
+        }
+        if !self.is_idle {
+            let status = self.supervisor.wait().await?;
+            self.was_signaled = status.code() == Some(EXIT_SIGNALED.into());
+        }
         Ok(exit)
     }
 
@@ -395,22 +433,25 @@ impl Supervised {
     /// such as in a destructor. It returns at once if the command has paused or killed its supervisor.
     pub fn kill_blocking(&mut self) {
         self.kill();
-        // The ID is `None` once the supervisor is reaped.
-        let Some(pid) = self.supervisor.id().and(self.pid) else {
-            return;
-        };
-        let changed = WaitIdOptions::EXITED
-            | WaitIdOptions::STOPPED
-            | WaitIdOptions::NOHANG
-            | WaitIdOptions::NOWAIT;
         let give_up = Instant::now()
             + self
                 .container
                 .as_ref()
                 .map_or(END_MAX, |_| container::RETRY_MAX);
-        while matches!(waitid(WaitId::Pid(pid), changed), Ok(None)) && Instant::now() < give_up {
+        while self.is_running() && Instant::now() < give_up {
             std::thread::sleep(END_INTERVAL);
         }
+    }
+
+    /// Whether the supervisor has neither ended nor been paused.
+    fn is_running(&self) -> bool {
+        let changed = WaitIdOptions::EXITED
+            | WaitIdOptions::STOPPED
+            | WaitIdOptions::NOHANG
+            | WaitIdOptions::NOWAIT;
+        // The ID is `None` once the supervisor is reaped.
+        let pid = self.supervisor.id().and(self.pid);
+        pid.is_some_and(|pid| matches!(waitid(WaitId::Pid(pid), changed), Ok(None)))
     }
 
     /// Kills the command after the end of its supervisor. Returns a function that waits for the end of its processes.
@@ -441,7 +482,15 @@ impl Supervised {
             line.ok_or_else(|| io::Error::other("the supervisor of the command was killed"))?;
         let line = line.map_err(io::Error::other)?;
         let report = line.split_once(' ').and_then(|(word, number)| {
-            let known = ["pid", "error", "exit", "signal", "killed", "container"];
+            let known = [
+                "pid",
+                "error",
+                "exit",
+                "signal",
+                "killed",
+                "container",
+                "idle",
+            ];
             let word = known.into_iter().find(|known| *known == word)?;
             Some((word, number.parse().ok()?))
         });
@@ -468,7 +517,10 @@ impl Drop for Supervised {
             }
             _ => false,
         };
-        if self.exit.is_some() {
+        if self.exit.is_some() && self.clean_up_if_ended() {
+            return;
+        }
+        if self.exit.is_some() && !self.is_idle {
             return;
         }
         // The command may have paused its supervisor. Resuming the supervisor is unreliable, because the command can pause it
@@ -512,9 +564,14 @@ fn end_children(remaining: impl Fn() -> Vec<Pid>) {
 
 /// Returns the children of this process.
 fn children() -> Vec<Pid> {
-    let any = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    if matches!(waitid(WaitId::All, any), Err(Errno::CHILD)) {
-        return Vec::new();
+    match has_children() {
+        true => system::children(),
+        false => Vec::new(),
     }
-    system::children()
+}
+
+/// Whether this process has a child, which may be a zombie.
+fn has_children() -> bool {
+    let any = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(waitid(WaitId::All, any), Err(Errno::CHILD))
 }

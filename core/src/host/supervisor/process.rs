@@ -2,7 +2,11 @@
 
 use super::container::{self, Container, ContainerEnd};
 use super::control_group::ControlGroup;
-use super::{EXIT_SIGNALED, Exit, Isolation, SUBCOMMAND, children, end_children};
+use super::inbox::{self, Event};
+use super::{
+    EXIT_SIGNALED, EXIT_USAGE, Exit, Isolation, POOL, SUBCOMMAND, children, end_children,
+    has_children,
+};
 use crate::clock;
 use crate::system::{self, is_end_pending};
 use crate::types::MonoInstant;
@@ -15,16 +19,19 @@ use rustix::process::{
 };
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::{ExitCode, Stdio};
-use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 /// The maximum time between two checks of the deadline. Timers stop while the host is suspended, but leases continue to
 /// expire.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A supervisor of a pool ends with a command that runs for longer, because the cost of its own start then hardly matters.
+const SHORT_MAX: Duration = Duration::from_secs(1);
 
 /// Runs as a supervisor if the program was started as one. Call it first in `main`, and return its exit code.
 pub fn run_if_supervisor() -> Option<ExitCode> {
@@ -34,21 +41,27 @@ pub fn run_if_supervisor() -> Option<ExitCode> {
 
 /// Runs as a supervisor. The arguments are the deadline, the isolation, `--`, the command, and its arguments.
 pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
-    let deadline = args.next().and_then(|text| text.to_str()?.parse().ok());
+    let first = args.next().unwrap_or_default();
+    let deadline = first.to_str().and_then(|text| text.parse().ok());
     let isolation = args.next().and_then(|text| Isolation::parse(&text));
     let container = args.next().filter(|it| it != "--").and_then(|engine| {
         let name = args.next()?.into_string().ok()?;
         args.next().map(|_| Container { engine, name })
     });
-    let (Some(deadline), Some(isolation), Some(command)) = (deadline, isolation, args.next())
-    else {
-        let _ = writeln!(io::stderr(), "usage: DEADLINE ISOLATION -- COMMAND…");
-        return ExitCode::from(2);
+    let argv = Vec::from_iter(args);
+    let supervised = match (deadline, isolation) {
+        (None, Some(isolation)) if first == POOL => {
+            Supervisor::new(isolation, None, true).and_then(Supervisor::serve)
+        }
+        (Some(deadline), Some(isolation)) if !argv.is_empty() => {
+            let supervisor = Supervisor::new(isolation, container.clone(), false);
+            supervisor.and_then(|mut it| it.run(it.command(&argv), MonoInstant(deadline)).map(drop))
+        }
+        _ => {
+            let _ = writeln!(io::stderr(), "usage: DEADLINE ISOLATION -- COMMAND…");
+            return ExitCode::from(EXIT_USAGE);
+        }
     };
-    let mut command = std::process::Command::new(command);
-    command.args(args);
-    let supervised = prepare(&mut command, isolation)
-        .and_then(|()| supervise(MonoInstant(deadline), &mut command, container.as_ref()));
     match supervised {
         Ok(()) if is_end_pending(None) == Some(true) => ExitCode::from(EXIT_SIGNALED),
         Ok(()) => ExitCode::SUCCESS,
@@ -64,7 +77,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 /// Adopts the processes that the command leaves, and applies the isolation.
-fn prepare(command: &mut std::process::Command, isolation: Isolation) -> io::Result<()> {
+fn prepare(isolation: Isolation) -> io::Result<()> {
     system::adopt_orphans()?;
     if isolation != Isolation::Shared {
         umask(Mode::RWXG | Mode::RWXO);
@@ -77,130 +90,212 @@ fn prepare(command: &mut std::process::Command, isolation: Isolation) -> io::Res
             let _ = nix::unistd::close(inherited);
         }
     }
-    if let Isolation::User { uid, gid } = isolation {
+    if let Isolation::User { .. } = isolation {
         system::prepare_other_user()?;
-        command.uid(uid).gid(gid);
     }
     Ok(())
 }
 
-enum Event {
-    Extended(MonoInstant),
-    Terminate,
-    /// The socket is closed or contains an invalid line.
-    Closed,
-    /// The command has exited. It is still a zombie.
-    Exited(Exit),
+struct Supervisor {
+    isolation: Isolation,
+    container: Option<Container>,
+    socket: File,
+    events: Sender<Event>,
+    received: Receiver<Event>,
+    /// This process stays in it as long as `may_stay` is set, so that a command begins there.
+    control_group: Option<ControlGroup>,
+    /// Whether this process can run a further command.
+    may_stay: bool,
+    /// The signals that were blocked at the start, which commands inherit.
+    mask: SigSet,
 }
 
-fn supervise(
-    mut deadline: MonoInstant,
-    command: &mut std::process::Command,
-    container: Option<&Container>,
-) -> io::Result<()> {
-    let mut socket = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let mut control_group = container.is_none().then(ControlGroup::enter).flatten();
-    let child = if deadline > clock::boottime() {
-        command.process_group(0).stdin(Stdio::null()).spawn()
-    } else {
-        Err(Errno::TIMEDOUT.into())
-    };
-    // Only SIGKILL can end the supervisor now. The command does not inherit the signal mask, because it has already started.
-    let _ = SigSet::all().thread_block();
-    control_group = control_group.filter(ControlGroup::leave);
-    let mut child = match child {
-        Ok(child) => child,
-        Err(error) => {
-            let _ = writeln!(socket, "error {}", error.raw_os_error().unwrap_or(0));
-            return Ok(());
-        }
-    };
-    let group = Pid::from_child(&child);
-    // If the parent has ended, the reader below detects it.
-    let _ = writeln!(socket, "pid {}", group.as_raw_nonzero());
+impl Supervisor {
+    fn new(isolation: Isolation, container: Option<Container>, may_stay: bool) -> io::Result<Self> {
+        prepare(isolation)?;
+        let socket = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let (mask, (events, received)) = (SigSet::thread_get_mask()?, channel());
+        let control_group = container.is_none().then(ControlGroup::enter).flatten();
+        // The thread inherits that all signals are blocked.
+        SigSet::all().thread_block()?;
+        inbox::listen(socket.try_clone()?, may_stay, events.clone())?;
+        mask.thread_set_mask()?;
+        Ok(Self {
+            isolation,
+            container,
+            socket,
+            events,
+            received,
+            control_group,
+            may_stay,
+            mask,
+        })
+    }
 
-    let (events, received) = channel();
-    let lines = BufReader::new(socket.try_clone()?);
-    let reader = events.clone();
-    std::thread::Builder::new().spawn(move || {
-        for line in lines.lines().map_while(Result::ok) {
-            let event = match line.parse() {
-                Ok(deadline) => Event::Extended(MonoInstant(deadline)),
-                Err(_) if line == "term" => Event::Terminate,
-                Err(_) => break,
+    /// Runs the commands of a pool.
+    fn serve(mut self) -> io::Result<()> {
+        self.report("idle", 0);
+        loop {
+            let (launch, deadline, [stdout, stderr]) = match self.received.recv() {
+                Ok(Event::Start(launch, deadline, files)) => (launch, deadline, files),
+                Ok(Event::Closed) | Err(_) => return Ok(()),
+                // It was meant for the previous command.
+                Ok(_) => continue,
             };
-            let _ = reader.send(event);
+            // The user of the command may lack the permission to do this itself.
+            if let Err(error) = std::env::set_current_dir(launch.dir) {
+                self.report_error(&error);
+                return Ok(());
+            }
+            let mut command = self.command(&launch.argv);
+            command.envs(launch.env).stdout(stdout).stderr(stderr);
+            if !self.run(command, deadline)? || is_end_pending(None) == Some(true) {
+                return Ok(());
+            }
+            std::env::set_current_dir("/")?;
+            // Any other signal that was sent meanwhile takes effect before the report.
+            self.mask.thread_set_mask()?;
+            self.report("idle", 0);
         }
-        let _ = reader.send(Event::Closed);
-    })?;
-    std::thread::Builder::new().spawn(move || {
-        if let Ok(exit) = await_exit(group) {
-            let _ = events.send(Event::Exited(exit));
-        }
-    })?;
+    }
 
-    let kill = || {
-        if let Some(control_group) = &control_group {
+    fn command(&self, argv: &[OsString]) -> Command {
+        let mut command = Command::new(argv.first().cloned().unwrap_or_default());
+        command.args(argv.iter().skip(1));
+        command.process_group(0).stdin(Stdio::null());
+        if let Isolation::User { uid, gid } = self.isolation {
+            command.uid(uid).gid(gid);
+        }
+        command
+    }
+
+    fn report(&self, word: &str, number: i32) {
+        // If the parent has ended, the inbox detects it.
+        let _ = (&self.socket).write_all(format!("{word} {number}\n").as_bytes());
+    }
+
+    /// Reports that the command cannot be started, after which the parent may kill this process and its control group.
+    fn report_error(&mut self, error: &io::Error) {
+        self.retire();
+        let code = error.raw_os_error();
+        self.report("error", code.unwrap_or(Errno::INVAL.raw_os_error()));
+    }
+
+    /// Runs a command, ends its processes, and reports its exit. Returns whether a further one may follow.
+    fn run(&mut self, mut command: Command, deadline: MonoInstant) -> io::Result<bool> {
+        let child = match deadline > clock::boottime() {
+            true => command.spawn(),
+            false => Err(Errno::TIMEDOUT.into()),
+        };
+        // Only SIGKILL can end the supervisor now. The command does not inherit the signal mask, because it has already started.
+        let _ = SigSet::all().thread_block();
+        // This closes the copies of its output.
+        drop(command);
+        let child = match child {
+            Ok(child) => child,
+            Err(error) => {
+                self.report_error(&error);
+                return Ok(false);
+            }
+        };
+        let (group, events) = (Pid::from_child(&child), self.events.clone());
+        self.report("pid", group.as_raw_nonzero().get());
+        std::thread::Builder::new()
+            .spawn(move || _ = events.send(Event::Exited(await_exit(group))))?;
+        let (exit, has_killed) = self.watch(group, deadline)?;
+        self.finish(child, exit, has_killed)?;
+        Ok(self.may_stay)
+    }
+
+    /// Enforces the deadline until the command exits. Also returns whether that deadline has passed.
+    fn watch(&mut self, group: Pid, mut deadline: MonoInstant) -> io::Result<(Exit, bool)> {
+        let (start, mut killed_since) = (Instant::now(), None);
+        loop {
+            let mut left = deadline
+                .saturating_duration_since(clock::boottime())
+                .min(CHECK_INTERVAL);
+            if left.is_zero() {
+                let since = killed_since.get_or_insert_with(Instant::now);
+                let container = self.container.as_ref();
+                match container.filter(|_| since.elapsed() < container::RETRY_MAX) {
+                    // The client ends with its container. If it were killed earlier, the engine could still create that container.
+                    Some(container) => _ = container.kill(),
+                    None => {
+                        kill_group(group);
+                        self.kill_control_group();
+                    }
+                }
+                left = CHECK_INTERVAL;
+            } else if !self.may_stay || start.elapsed() > SHORT_MAX {
+                self.retire();
+            }
+            match self.received.recv_timeout(left) {
+                Ok(Event::Extended(later)) if killed_since.is_none() => {
+                    deadline = deadline.max(later);
+                }
+                Ok(Event::Terminate) => {
+                    let _ = kill_process_group(group, Signal::TERM);
+                    let _ = kill_process_group(group, Signal::CONT);
+                }
+                Ok(Event::Closed | Event::Start(..)) => deadline = MonoInstant(0),
+                Ok(Event::Exited(exit)) => return Ok((exit?, killed_since.is_some())),
+                Ok(Event::Extended(_)) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Ends what a command has left, and then reports its exit.
+    fn finish(&mut self, mut child: Child, exit: Exit, has_killed: bool) -> io::Result<()> {
+        if let Some(container) = &self.container {
+            let end = match exit {
+                _ if has_killed => ContainerEnd::Exited,
+                Exit::Code(code) => container.end(code),
+                Exit::Signal(_) => ContainerEnd::EngineFailed,
+            };
+            let end = if container.remove() {
+                end
+            } else {
+                ContainerEnd::EngineFailed
+            };
+            self.report("container", end as i32);
+        }
+        // The group is killed before the command is reaped, because an unrelated process can reuse its ID after that.
+        kill_group(Pid::from_child(&child));
+        child.wait()?;
+        // This process adopts orphans, so each remaining process of the command is its child, or descends from one.
+        if !self.may_stay || has_children() {
+            self.kill_control_group();
+            end_children(children);
+        }
+        let kill = Signal::KILL.as_raw();
+        match exit {
+            _ if has_killed && self.container.is_some() => self.report("killed", kill),
+            Exit::Code(code) => self.report("exit", code),
+            Exit::Signal(signal) if has_killed && signal == kill => self.report("killed", kill),
+            Exit::Signal(signal) => self.report("signal", signal),
+        }
+        Ok(())
+    }
+
+    /// Makes the current command the last one, and leaves its control group, which can take some milliseconds.
+    fn retire(&mut self) {
+        self.may_stay = false;
+        self.control_group.take_if(|group| !group.leave());
+    }
+
+    fn kill_control_group(&mut self) {
+        self.retire();
+        if let Some(control_group) = &self.control_group {
             control_group.kill();
         }
-        // The command may have joined another process group.
-        let _ = kill_process(group, Signal::KILL);
-        // Fails if all processes of the group have ended.
-        let _ = kill_process_group(group, Signal::KILL);
-    };
-    let mut killed_since = None;
-    let exit = loop {
-        let mut left = deadline
-            .saturating_duration_since(clock::boottime())
-            .min(CHECK_INTERVAL);
-        if left.is_zero() {
-            let since = killed_since.get_or_insert_with(Instant::now);
-            match container.filter(|_| since.elapsed() < container::RETRY_MAX) {
-                // The client ends with its container. If it were killed earlier, the engine could still create that container.
-                Some(container) => _ = container.kill(),
-                None => kill(),
-            }
-            left = CHECK_INTERVAL;
-        }
-        match received.recv_timeout(left) {
-            Ok(Event::Extended(later)) if killed_since.is_none() => deadline = deadline.max(later),
-            Ok(Event::Terminate) => {
-                let _ = kill_process_group(group, Signal::TERM);
-                let _ = kill_process_group(group, Signal::CONT);
-            }
-            Ok(Event::Closed) => deadline = MonoInstant(0),
-            Ok(Event::Exited(exit)) => break exit,
-            Ok(Event::Extended(_)) | Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err(Errno::CHILD.into()),
-        }
-    };
-    let has_killed = killed_since.is_some();
-    if let Some(container) = container {
-        let end = match exit {
-            _ if has_killed => ContainerEnd::Exited,
-            Exit::Code(code) => container.end(code),
-            Exit::Signal(_) => ContainerEnd::EngineFailed,
-        };
-        let end = if container.remove() {
-            end
-        } else {
-            ContainerEnd::EngineFailed
-        };
-        let _ = writeln!(socket, "container {}", end as i32);
     }
-    // Processes that the command has started end with it. They are killed before the command is reaped, because an unrelated
-    // process can reuse the group ID after that.
-    kill();
-    child.wait()?;
-    end_children(children);
-    let (word, number) = match exit {
-        _ if has_killed && container.is_some() => ("killed", Signal::KILL.as_raw()),
-        Exit::Code(code) => ("exit", code),
-        Exit::Signal(signal) if has_killed && signal == Signal::KILL.as_raw() => ("killed", signal),
-        Exit::Signal(signal) => ("signal", signal),
-    };
-    let _ = writeln!(socket, "{word} {number}");
-    Ok(())
+}
+
+fn kill_group(command: Pid) {
+    // The command may have joined another process group.
+    let _ = kill_process(command, Signal::KILL);
+    // Fails if all processes of the group have ended.
+    let _ = kill_process_group(command, Signal::KILL);
 }
 
 /// Waits until the command exits. Reaps the orphans that end earlier.

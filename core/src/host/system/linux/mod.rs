@@ -16,7 +16,7 @@ use rustix::thread::{
 };
 use rustix::time::ClockId;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use tokio::io::Interest;
@@ -38,6 +38,11 @@ pub fn sync_all(file: &File) -> io::Result<()> {
 /// Makes the content of a file durable, with the metadata that is needed to read it.
 pub fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data()
+}
+
+/// Makes `to` share the blocks of `from` until one of them is changed. It works within one volume of XFS, Btrfs and some others.
+pub fn clone_file(from: &File, to: &File) -> io::Result<()> {
+    Ok(rustix::fs::ioctl_ficlone(to, from)?)
 }
 
 /// Waits until the other side of a connection has closed its half, without reading from it.
@@ -81,7 +86,10 @@ pub(crate) fn ignores_hangup() -> bool {
 /// Returns `None` if there is no such process.
 pub fn is_end_pending(process: Option<Pid>) -> Option<bool> {
     let process = process.map_or("self".to_owned(), |pid| pid.to_string());
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    // The file has no size, so a buffer without this capacity would be filled with many small reads.
+    let mut status = String::with_capacity(4096);
+    let mut file = File::open(format!("/proc/{process}/status")).ok()?;
+    file.read_to_string(&mut status).ok()?;
     // The kernel keeps a blocked signal even if it is ignored.
     let is_pending = |it| lists(&status, "ShdPnd:", it) && !lists(&status, "SigIgn:", it);
     let signals = [Signal::TERM, Signal::INT, Signal::HUP];
