@@ -204,7 +204,8 @@ impl Dir {
     /// Creates or empties a file below this directory, and creates its parents.
     pub(crate) fn create_file(&self, path: &str) -> io::Result<File> {
         let (parent, name) = self.parent(path, Self::create_dir)?;
-        let flags = OPEN_FILE | OFlags::WRONLY | OFlags::CREATE;
+        // A reflink is read for its hash.
+        let flags = OPEN_FILE | OFlags::RDWR | OFlags::CREATE;
         let flags = match self.access {
             // The user could have put a hard link to another user's file here. That file must not be truncated or get a new
             // owner.

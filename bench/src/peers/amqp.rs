@@ -139,9 +139,8 @@ fn version_in(properties: &[u8]) -> Option<String> {
 }
 
 impl Reader {
-    /// Whether a part of the next frame has arrived.
-    pub(super) fn has_more(&self) -> bool {
-        !self.buffer.is_empty()
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.buffer.len()
     }
 
     async fn frame(&mut self) -> Result<Bytes> {

@@ -45,6 +45,7 @@ pub(crate) struct Nats {
 
 impl Nats {
     pub(crate) fn run(mut self, format: Format) -> Result<()> {
+        self.load.check_usage_with_peer();
         let mut reports = Vec::new();
         for round in 1..=self.rounds {
             note(format!("round {round} of {}", self.rounds));

@@ -44,6 +44,7 @@ pub(crate) struct Rabbitmq {
 
 impl Rabbitmq {
     pub(crate) fn run(self, format: Format) -> Result<()> {
+        self.load.check_usage_with_peer();
         let mut reports = Vec::new();
         for round in 1..=self.rounds {
             note(format!("round {round} of {}", self.rounds));
@@ -113,6 +114,8 @@ impl Rabbitmq {
                 .env("ERL_EPMD_PORT", &mapper_port)
                 // With it, the script becomes the server, instead of starting it as a child.
                 .env("RUNNING_UNDER_SYSTEMD", "true")
+                // By default, all nodes would bind their threads to the same cores.
+                .env("RABBITMQ_SCHEDULER_BIND_TYPE", "u")
                 .env("RABBITMQ_NODENAME", format!("{name}@localhost"))
                 .env("RABBITMQ_DIST_PORT", ports[NODES + node].to_string())
                 .env("RABBITMQ_CONFIG_FILE", dir.join("rabbitmq.conf"))
@@ -211,7 +214,7 @@ struct QuorumQueue {
 }
 
 impl QuorumQueue {
-    /// Acknowledges all deliveries that have arrived together with one frame.
+    /// Acknowledges all deliveries that have arrived together with one frame, but at most a quarter of those in flight.
     async fn consume(&self, ledger: &Ledger) -> Result<()> {
         let mut connection = Connection::open(self.port).await?;
         connection.consume(self.inflight).await?;
@@ -219,7 +222,8 @@ impl QuorumQueue {
             let (delivery, body) = connection.reader.delivery().await?;
             let number = body::number(&body).unwrap_or(u64::MAX);
             ledger.leased(number);
-            if !connection.reader.has_more() {
+            let is_due = delivery % u64::from(self.inflight.div_ceil(4)) == 0;
+            if is_due || connection.reader.unread_bytes() <= self.payload {
                 connection.writer.acknowledge(delivery);
                 connection.writer.flush().await?;
             }

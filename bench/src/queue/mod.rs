@@ -315,6 +315,17 @@ impl WorkQueue {
         }
     }
 
+    /// Also rejects the options that would apply to only one of two systems.
+    #[cfg(any(feature = "peers", feature = "rabbitmq"))]
+    pub(crate) fn check_usage_with_peer(&self) {
+        self.check_usage();
+        if self.nodes != 3 || self.kill_leader > 0 || self.memory.is_some() {
+            crate::usage_error(
+                "--nodes, --kill-leader and --memory would apply only to Quorate: omit them",
+            );
+        }
+    }
+
     /// Starts a cluster and creates the queue.
     async fn start(&self) -> Result<Nodes> {
         note(format!("starting {} node(s)", self.nodes));

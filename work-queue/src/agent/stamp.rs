@@ -1,8 +1,7 @@
 //! Recognizes whether a local file has changed.
 
-use quorate_core::text::hex;
+use crate::blobs::Digest;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::fs::Metadata;
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -68,11 +67,11 @@ fn settled_at((seconds, nanos): (i64, i64)) -> Duration {
 
 /// Returns the hash of the content of a file, in hexadecimal digits.
 pub fn sha256(path: &Path) -> std::io::Result<String> {
-    let (mut file, mut hash) = (std::fs::File::open(path)?, Sha256::new());
+    let (mut file, mut hash) = (std::fs::File::open(path)?, Digest::default());
     let mut buffer = vec![0; 1 << 16];
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok(hex(&hash.finalize())),
+            0 => return Ok(hash.sha256()),
             read => hash.update(&buffer[..read]),
         }
     }

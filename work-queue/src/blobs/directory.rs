@@ -1,9 +1,11 @@
 //! A blob store in a directory, local or shared between hosts. It is opened for each operation, because it may be mounted later.
 //! Only regular files are read, and symbolic links are not followed.
 
+use super::local_file::{LocalFile, on_thread};
 use super::{BlobEntry, BlobError, Content, Listing, OWN, Source, Store, chunks_of, url_path};
-use crate::dir::{Dir, Walk};
+use crate::dir::{Dir, Replacement, Walk};
 use crate::file_io::{blocking, is_temporary};
+use crate::machine::Blob;
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -17,6 +19,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
+use tokio_util::sync::CancellationToken;
 
 /// Number of entries that a listing reads at a time.
 const LISTED_AT_ONCE: usize = 1_000;
@@ -93,16 +96,9 @@ impl Store for Directory {
             file.seek(SeekFrom::Start(offset.min(metadata.len())))?;
             Ok((metadata, file))
         });
-        let what = format!("reading {name}");
-        let (metadata, file) = opened.await.map_err(|error| match error.kind() {
-            _ if is_missing(&error) => BlobError::Missing {
-                uri: name.to_owned(),
-                store: self.to_string(),
-            },
-            io::ErrorKind::InvalidData => BlobError::Special(name.to_owned()),
-            _ => BlobError::failed(&what, error),
-        })?;
-        let stream = chunks_of(file, what);
+        let opened = opened.await;
+        let (metadata, file) = opened.map_err(|error| unreadable(&self.root, name, error))?;
+        let stream = chunks_of(file, format!("reading {name}"));
         let size = metadata.len().saturating_sub(offset);
         // The inode can differ between the hosts that mount the directory.
         let version = format!(
@@ -114,34 +110,36 @@ impl Store for Directory {
         Ok((Content { size, stream }, version))
     }
 
+    async fn copy(&self, name: &str, expected: &Blob, to: File) -> Result<Blob, BlobError> {
+        let (root, name, expected) = (self.root.clone(), name.to_owned(), expected.clone());
+        on_thread(move |dropped| {
+            let file = LocalFile {
+                file: open_below(&root, &name).map_err(|error| unreadable(&root, &name, error))?,
+                what: format!("reading {name}"),
+                expected: Some(expected.clone()),
+            };
+            let failed = |error| BlobError::failed(format!("copying {}", expected.uri), error);
+            Ok(file.copy(&to, dropped, failed)?.blob(&expected.uri))
+        })
+        .await
+    }
+
     async fn write(&self, name: &str, source: &mut Source) -> Result<bool, BlobError> {
-        let failed = |error| BlobError::failed(format!("writing {name}"), error);
-        let named = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotADirectory
-            | io::ErrorKind::IsADirectory
-            | io::ErrorKind::InvalidFilename => BlobError::Special(name.to_owned()),
-            _ => failed(error),
-        };
         let (root, path) = (self.root.clone(), name.to_owned());
-        let created = blocking(move || {
-            let dir = Dir::existing(&root)?;
-            (1..CREATE_TRIES).fold(dir.replace_file(&path), |created, _| match created {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => dir.replace_file(&path),
-                created => created,
-            })
-        });
-        let (replacement, file) = created.await.map_err(named)?;
-        let file = source.write_to(file, failed).await?;
-        // The file and its name are synced before its reference is returned.
-        blocking(move || file.sync_all()).await.map_err(failed)?;
-        let is_once = name.starts_with(OWN);
-        let finished = blocking(move || {
-            if is_once {
-                return replacement.finish_if_new();
-            }
-            replacement.finish().map(|()| true)
-        });
-        finished.await.map_err(named)
+        let create = move || NewFile::create(&root, path);
+        let Some(file) = source.take_file() else {
+            let (new, file) = on_thread(move |_| create()).await?;
+            let file = source.write_to(file, |error| new.failed(error)).await?;
+            return on_thread(move |dropped| new.finish(&file, dropped)).await;
+        };
+        let is_stored;
+        (is_stored, source.digest) = on_thread(move |dropped| {
+            let (new, to) = create()?;
+            let digest = file.copy(&to, dropped, |error| new.failed(error))?;
+            Ok((new.finish(&to, dropped)?, digest))
+        })
+        .await?;
+        Ok(is_stored)
     }
 
     fn list(
@@ -195,6 +193,62 @@ impl Store for Directory {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// A file of the store that does not have its name yet.
+struct NewFile {
+    replacement: Replacement,
+    name: String,
+}
+
+impl NewFile {
+    fn create(root: &Path, name: String) -> Result<(Self, File), BlobError> {
+        let created = Dir::existing(root).and_then(|dir| {
+            (1..CREATE_TRIES).fold(dir.replace_file(&name), |created, _| match created {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => dir.replace_file(&name),
+                created => created,
+            })
+        });
+        let (replacement, file) = created.map_err(|error| unwritable(&name, error))?;
+        Ok((Self { replacement, name }, file))
+    }
+
+    fn failed(&self, error: io::Error) -> BlobError {
+        BlobError::failed(format!("writing {}", self.name), error)
+    }
+
+    /// Syncs the file and then its name. See [`Store::write`] for the result.
+    fn finish(self, file: &File, dropped: &CancellationToken) -> Result<bool, BlobError> {
+        file.sync_all().map_err(|error| self.failed(error))?;
+        // A sync can take long. A write that was given up meanwhile must not replace a later one.
+        if dropped.is_cancelled() {
+            return Err(self.failed(io::ErrorKind::Interrupted.into()));
+        }
+        let finished = match self.name.starts_with(OWN) {
+            true => self.replacement.finish_if_new(),
+            false => self.replacement.finish().map(|()| true),
+        };
+        finished.map_err(|error| unwritable(&self.name, error))
+    }
+}
+
+fn unreadable(root: &Path, name: &str, error: io::Error) -> BlobError {
+    match error.kind() {
+        _ if is_missing(&error) => BlobError::Missing {
+            uri: name.to_owned(),
+            store: root.display().to_string(),
+        },
+        io::ErrorKind::InvalidData => BlobError::Special(name.to_owned()),
+        _ => BlobError::failed(format!("reading {name}"), error),
+    }
+}
+
+fn unwritable(name: &str, error: io::Error) -> BlobError {
+    use io::ErrorKind::{InvalidFilename, IsADirectory, NotADirectory};
+    match error.kind() {
+        NotADirectory | IsADirectory | InvalidFilename => BlobError::Special(name.to_owned()),
+        _ => BlobError::failed(format!("writing {name}"), error),
     }
 }
 

@@ -9,9 +9,11 @@
 
 #[cfg(feature = "s3")]
 mod bucket;
+mod digest;
 #[cfg_attr(windows, path = "no_directory.rs")]
 mod directory;
 mod error;
+mod local_file;
 #[cfg(feature = "server")]
 pub(crate) mod remote;
 mod source;
@@ -19,6 +21,8 @@ mod value;
 
 #[cfg(all(feature = "node", feature = "s3"))]
 pub use bucket::backups::BackupBucket;
+#[cfg(feature = "agent")]
+pub(crate) use digest::Digest;
 pub use error::BlobError;
 #[cfg(feature = "agent")]
 pub(crate) use error::disk_hint;
@@ -151,6 +155,16 @@ trait Store: fmt::Debug + fmt::Display + Send + Sync {
     /// Reads a file. A bucket fails unless the file has this [`BlobEntry::version`].
     async fn read_version(&self, name: &str, _version: &str) -> Result<Content, BlobError> {
         self.read(name).await
+    }
+
+    /// Writes the file `name` to `to`, and verifies it against `expected`. Returns its actual size and hash.
+    async fn copy(
+        &self,
+        name: &str,
+        expected: &Blob,
+        to: std::fs::File,
+    ) -> Result<Blob, BlobError> {
+        Blobs::copy_chunks(self.read(name).await?.stream, expected, to).await
     }
 
     /// Stores a file. Returns false if another write, or an earlier try of this one, may have stored the name instead. The caller
@@ -413,7 +427,7 @@ impl Blobs {
     pub async fn fetch(&self, blob: &Blob, to: &Path) -> Result<Blob, BlobError> {
         let part = to.with_file_name(temporary_name());
         let failed = |error| BlobError::failed(to.display().to_string(), error);
-        let file = std::fs::File::create(&part).map_err(failed)?;
+        let file = std::fs::File::create_new(&part).map_err(failed)?;
         // The guard also runs if the future is dropped. After the rename, it finds no file.
         scopeguard::defer! { _ = std::fs::remove_file(&part); }
         let found = self.copy(blob, file).await?;
@@ -423,7 +437,7 @@ impl Blobs {
 
     /// Writes a blob to an open file. Verifies it like [`Blobs::fetch`].
     pub(crate) async fn copy(&self, blob: &Blob, to: std::fs::File) -> Result<Blob, BlobError> {
-        Self::copy_chunks(self.read(&blob.uri).await?.stream, blob, to).await
+        self.store.copy(&self.resolve(&blob.uri)?, blob, to).await
     }
 
     /// Writes a file of a listing to an open file, and returns its size and hash.
@@ -453,7 +467,7 @@ impl Blobs {
         let mut source = Source::new(content, None).expecting(blob.clone());
         let failed = |error| BlobError::failed(format!("copying {}", blob.uri), error);
         source.write_to(to, failed).await?;
-        Ok(source.blob(&blob.uri))
+        Ok(source.digest.blob(&blob.uri))
     }
 
     /// Returns the content of a small blob, at most `bytes_max` bytes. Verifies its size and hash.

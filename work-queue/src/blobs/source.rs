@@ -1,12 +1,12 @@
-//! The content that is copied to or from the store, and the size and hash by which content is verified.
+//! The content that is copied to or from the store.
 
+use super::digest::Digest;
+use super::local_file::{LocalFile, on_thread};
 use super::{BlobError, Chunks, chunks_of};
 use crate::file_io::blocking;
 use crate::machine::Blob;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
-use quorate_core::text::hex;
-use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -14,6 +14,8 @@ use std::path::Path;
 /// The content of a file, which is hashed while it is read.
 pub(crate) struct Source {
     chunks: stream::Fuse<Chunks>,
+    /// A file of this host with the name of its reading. It replaces the chunks when the first of them is needed.
+    file: Option<(File, String)>,
     /// The probable size, if it is known.
     #[cfg_attr(
         not(feature = "s3"),
@@ -26,8 +28,7 @@ pub(crate) struct Source {
         allow(dead_code, reason = "only a bucket stores it")
     )]
     pub(super) media_type: Option<String>,
-    hash: Sha256,
-    read_bytes: u64,
+    pub(super) digest: Digest,
     expected: Option<Blob>,
 }
 
@@ -35,10 +36,10 @@ impl Source {
     pub(crate) fn new(chunks: Chunks, size: Option<u64>) -> Self {
         Self {
             chunks: chunks.fuse(),
+            file: None,
             size,
             media_type: None,
-            hash: Sha256::new(),
-            read_bytes: 0,
+            digest: Digest::default(),
             expected: None,
         }
     }
@@ -65,7 +66,21 @@ impl Source {
 
     pub(super) fn file(file: File, what: String) -> Self {
         let size = file.metadata().ok().map(|metadata| metadata.len());
-        Self::new(chunks_of(file, what), size)
+        Self {
+            file: Some((file, what)),
+            ..Self::new(stream::empty().boxed(), size)
+        }
+    }
+
+    /// Returns the file, if the source is one that has not been read. The caller must set the digest after it has read the file.
+    pub(super) fn take_file(&mut self) -> Option<LocalFile> {
+        let (file, what) = self.file.take()?;
+        let expected = self.expected.clone();
+        Some(LocalFile {
+            file,
+            what,
+            expected,
+        })
     }
 
     /// Makes the source fail at its end unless it has this size and hash, so that nothing else is stored or fetched.
@@ -75,12 +90,14 @@ impl Source {
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, BlobError> {
+        if let Some((file, what)) = self.file.take() {
+            self.chunks = chunks_of(file, what).fuse();
+        }
         let chunk = self.chunks.try_next().await?;
         if let Some(chunk) = &chunk {
-            self.hash.update(chunk);
-            self.read_bytes += chunk.len() as u64;
+            self.digest.update(chunk);
         } else if let Some(expected) = &self.expected {
-            self.check(expected)?;
+            self.digest.check(expected)?;
         }
         Ok(chunk)
     }
@@ -115,35 +132,10 @@ impl Source {
 
     /// Reads the rest, and returns the reference to the whole content.
     pub(crate) async fn finish(mut self, uri: &str) -> Result<Blob, BlobError> {
+        if let Some(file) = self.take_file() {
+            self.digest = on_thread(move |dropped| file.read(dropped, |_| Ok(()))).await?;
+        }
         while self.next().await?.is_some() {}
-        Ok(self.blob(uri))
-    }
-
-    /// Returns the reference to the content that was read.
-    pub(super) fn blob(&self, uri: &str) -> Blob {
-        Blob {
-            uri: uri.into(),
-            sha256: hex(&self.hash.clone().finalize()).into(),
-            size: self.read_bytes,
-        }
-    }
-
-    /// Fails unless the content that was read matches `expected`. References from users may omit size and hash.
-    fn check(&self, expected: &Blob) -> Result<(), BlobError> {
-        let found = self.blob(&expected.uri);
-        let damaged = |found: String, expected_text: String| BlobError::Damaged {
-            uri: expected.uri.to_string(),
-            found,
-            expected: expected_text,
-        };
-        if expected.size != 0 && expected.size != found.size {
-            let size = format!("{} bytes", found.size);
-            return Err(damaged(size, expected.size.to_string()));
-        }
-        if !expected.sha256.is_empty() && expected.sha256 != found.sha256 {
-            let hash = format!("SHA-256 {}", found.sha256);
-            return Err(damaged(hash, expected.sha256.to_string()));
-        }
-        Ok(())
+        Ok(self.digest.blob(uri))
     }
 }

@@ -36,6 +36,8 @@ async fn a_stored_blob_is_returned_unchanged_and_damage_is_detected() {
     std::fs::write(&from, &content).unwrap();
     let stored = blobs.store(&from, "x/ü\n1%20.bin").await.unwrap();
     assert_eq!((&*stored.uri, stored.size), ("x/ü\n1%20.bin", 12_000_000));
+    let sha256 = <sha2::Sha256 as sha2::Digest>::digest(&content);
+    assert_eq!(*stored.sha256, quorate_core::text::hex(&sha256));
     let to = dir.path().join("to");
     assert_eq!(blobs.fetch(&stored, &to).await.unwrap(), stored);
     assert_eq!(std::fs::read(&to).unwrap(), content);
@@ -76,6 +78,32 @@ async fn a_cancelled_fetch_leaves_no_file() {
     let fetched = futures::FutureExt::now_or_never(blobs.fetch(&blob, &file));
     let left = std::fs::read_dir(to.path()).unwrap().count();
     assert_eq!(left, usize::from(fetched.is_some()));
+}
+
+/// The source never ends, so only the drop of the future can stop its thread.
+#[tokio::test]
+async fn a_cancelled_copy_stops_and_leaves_no_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, pipe) = (dir.path().join("store"), dir.path().join("pipe"));
+    let blobs = Blobs::open(&format!("file://{}", store.display())).unwrap();
+    crate::dir::create_pipe(&pipe);
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    let path = pipe.clone();
+    let writer = std::thread::spawn(move || {
+        use io::Write as _;
+        let mut pipe = std::fs::File::create(path).unwrap();
+        pipe.write_all(&vec![7; 1 << 20]).unwrap();
+        started.send(()).unwrap();
+        (0..100_000).any(|_| pipe.write_all(&[7; 4096]).is_err())
+    });
+    tokio::select! {
+        stored = blobs.store(&pipe, "file") => panic!("{stored:?}"),
+        _ = has_started => {}
+    }
+    assert!(writer.join().unwrap(), "the pipe is still read");
+    let is_empty = || std::fs::read_dir(&store).unwrap().count() == 0;
+    let wait = || std::thread::sleep(std::time::Duration::from_millis(10));
+    assert!((0..1_000).inspect(|_| wait()).any(|_| is_empty()));
 }
 
 #[tokio::test]

@@ -38,6 +38,11 @@ pub fn sync_data(file: &File) -> io::Result<()> {
     sync_all(file)
 }
 
+/// APFS clones a file only into one that does not exist yet.
+pub fn clone_file(_: &File, _: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Ordinary data makes the connection ready too, until another task has read it.
 pub async fn peer_closed(stream: &TcpStream) -> io::Result<()> {
     while !stream.ready(Interest::READABLE).await?.is_read_closed() {

@@ -63,3 +63,7 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
 pub fn url_path(bytes: Vec<u8>) -> Option<PathBuf> {
     Some(String::from_utf8(bytes).ok()?.strip_prefix('/')?.into())
 }
+
+pub fn clone_file(_: &std::fs::File, _: &std::fs::File) -> std::io::Result<()> {
+    Err(std::io::ErrorKind::Unsupported.into())
+}
