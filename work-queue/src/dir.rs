@@ -204,18 +204,20 @@ impl Dir {
     /// Creates or empties a file below this directory, and creates its parents.
     pub(crate) fn create_file(&self, path: &str) -> io::Result<File> {
         let (parent, name) = self.parent(path, Self::create_dir)?;
-        // A reflink is read for its hash.
-        let flags = OPEN_FILE | OFlags::RDWR | OFlags::CREATE;
-        let flags = match self.access {
-            // The user could have put a hard link to another user's file here. That file must not be truncated or get a new
-            // owner.
-            Access::User(..) => {
-                let _ = fs::unlinkat(&parent.handle, name, AtFlags::empty());
-                flags | OFlags::EXCL
-            }
-            _ => flags | OFlags::TRUNC,
+        let open = |flags| {
+            let flags = flags | OPEN_FILE | OFlags::CREATE;
+            fs::openat(&parent.handle, name, flags, Mode::RUSR | Mode::WUSR)
         };
-        let file = fs::openat(&parent.handle, name, flags, Mode::RUSR | Mode::WUSR)?;
+        // Another user could have put a hard link to a third user's file here. That file must not be truncated or get a new owner.
+        let is_foreign = matches!(self.access, Access::User(..));
+        if is_foreign {
+            let _ = fs::unlinkat(&parent.handle, name, AtFlags::empty());
+        }
+        // A new file is readable, for the hash of a reflink. An existing one could be a FIFO, which would then open without a reader.
+        let file = match open(OFlags::RDWR | OFlags::EXCL) {
+            Err(Errno::EXIST) if !is_foreign => open(OFlags::WRONLY | OFlags::TRUNC)?,
+            file => file?,
+        };
         let group = Mode::RGRP | Mode::WGRP;
         self.give_access(&file, Mode::RUSR | Mode::WUSR | group)?;
         Ok(file.into())
