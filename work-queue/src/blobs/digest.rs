@@ -6,7 +6,7 @@ use quorate_core::text::hex;
 #[cfg(not(feature = "client"))]
 use sha2::Digest as _;
 
-/// Only TLS brings ring, which is twice as fast on processors without instructions for SHA.
+/// Only TLS brings ring, which has assembly code for processors without instructions for SHA.
 #[cfg(feature = "client")]
 type Sha256 = ring::digest::Context;
 #[cfg(not(feature = "client"))]

@@ -1,7 +1,7 @@
 //! Hashes and copies a file of this host on one thread that may block.
 //!
-//! Each switch between threads costs more than the copy of a small file, and the hash of a large one would occupy the thread that
-//! all slots of a worker share.
+//! Each switch between threads costs more than the copy of a small file, and the hash of a large one would occupy a thread of the
+//! runtime, which all slots of a worker share.
 
 use super::BlobError;
 use super::digest::Digest;
