@@ -157,7 +157,7 @@ bench: ## measure the work queue, with the Rust client, with HTTP, with its lead
 	$(TARGET)/release/quorate bench pipeline
 	$(TARGET)/release/quorate bench election
 
-profile: ## show the processor time of a job in each layer; needs perf and Python
+profile: ## show the CPU time of a job in each layer; needs perf and Python
 	command -v perf > /dev/null || { echo 'perf is missing: apt-get install linux-perf' >&2; exit 69; }
 	RUSTFLAGS='-C force-frame-pointers=yes' $(CARGO) build --release --target-dir $(TARGET)/profile -p quorate -p quorate-bench
 	tools/profile-jobs.py $(TARGET)/profile/release/quorate-bench

@@ -1,5 +1,5 @@
 # Runs a new version on the last replica only. Check it, and then remove the partition. To go back, apply the old files, if no
-# machine level of the new version is active (docs/operations.md, "Updating to another version").
+# machine level of the new version is active (docs/upgrading.md).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
