@@ -6,7 +6,7 @@
 # with a higher fencing token, and exit with 0.
 
 x-replica: &replica
-  image: quorate/leader-election:0.1.2
+  image: quorate/leader-election:0.1.3
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -37,7 +37,7 @@ x-after-election: &after-election
   election-3: { condition: service_healthy }
 
 x-sidecar: &sidecar
-  image: quorate/leader-election:0.1.2
+  image: quorate/leader-election:0.1.3
   command: [sidecar]
   read_only: true
   cap_drop: [ALL]
@@ -49,7 +49,7 @@ x-sidecar: &sidecar
   volumes: ["secrets:/run/quorate/secrets:ro"]
 
 x-app: &app
-  image: example/elected:0.1.2
+  image: example/elected:0.1.3
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -59,7 +59,7 @@ x-app: &app
 
 services:
   certs:
-    image: quorate/quorate:0.1.2
+    image: quorate/quorate:0.1.3
     command: [cluster, certs, --dir, /var/lib/quorate, --cluster, compose, --nodes, "3", --host, election-1, --host, election-2, --host, election-3]
     read_only: true
     cap_drop: [ALL]

@@ -20,7 +20,7 @@ x-part: &part
 
 x-gate: &gate
   <<: *part
-  image: quorate/scatter-gather:0.1.2
+  image: quorate/scatter-gather:0.1.3
   command: [sidecar]
   environment:
     QUORATE_LISTEN: 0.0.0.0:7073
@@ -32,13 +32,13 @@ x-gate: &gate
 
 x-leaf: &leaf
   <<: *part
-  image: example/search:0.1.2
+  image: example/search:0.1.3
   # The searched documents: the documentation of this host.
   volumes: ["/usr/share/doc:/usr/share/doc:ro"]
 
 services:
   certs:
-    image: quorate/quorate:0.1.2
+    image: quorate/quorate:0.1.3
     command: [cluster, certs, --dir, /var/lib/quorate, --cluster, compose, --nodes, "1", --host, root]
     read_only: true
     cap_drop: [ALL]
@@ -47,7 +47,7 @@ services:
 
   root:
     <<: *part
-    image: quorate/scatter-gather:0.1.2
+    image: quorate/scatter-gather:0.1.3
     command: [serve]
     environment:
       QUORATE_FANOUTS_FILE: /etc/quorate/fanouts.json
@@ -64,7 +64,7 @@ services:
 
   client:
     <<: *part
-    image: quorate/quorate:0.1.2
+    image: quorate/quorate:0.1.3
     command: [scatter, query, search, '{"q":"license","k":5}']
     network_mode: service:root
     # The response is partial while a leaf is still reading its documents.

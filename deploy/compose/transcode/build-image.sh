@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Builds example/transcode:0.1.2 from examples/transcode/Dockerfile, the transcoder of this checkout, and the binary in
-# quorate/quorate:0.1.2 (`make images` first). Its base has the ffmpeg of this host, so that it needs no network.
+# Builds example/transcode:0.1.3 from examples/transcode/Dockerfile, the transcoder of this checkout, and the binary in
+# quorate/quorate:0.1.3 (`make images` first). Its base has the ffmpeg of this host, so that it needs no network.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 # The image needs the ffmpeg of the system, because a copy below target does not run elsewhere.
 tools/install-debian.sh ffmpeg ffmpeg
 transcode=${TRANSCODE:-${CARGO_TARGET_DIR:-target}/debug/transcode}
 [ -x "$transcode" ] || "${CARGO:-cargo}" build -p transcode
-container=$(docker create quorate/quorate:0.1.2)
+container=$(docker create quorate/quorate:0.1.3)
 work=$(mktemp -d)
 trap 'rm -rf "$work"; docker rm "$container" > /dev/null' EXIT
 mkdir "$work/base" "$work/bin"
@@ -21,4 +21,4 @@ base=$(deploy/images/docker-build "$work/base")
 
 docker cp "$container:/quorate" - | tar -x -C "$work/bin"
 install "$transcode" "$work/bin/transcode"
-deploy/images/docker-build --file examples/transcode/Dockerfile --build-arg "BASE=$base" --tag example/transcode:0.1.2 "$work/bin"
+deploy/images/docker-build --file examples/transcode/Dockerfile --build-arg "BASE=$base" --tag example/transcode:0.1.3 "$work/bin"

@@ -8,7 +8,7 @@ services:
     scale: 0
 
   application:
-    image: example/capitals:0.1.2
+    image: example/capitals:0.1.3
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
@@ -17,7 +17,7 @@ services:
     restart: unless-stopped
 
   agent:
-    image: quorate/quorate:0.1.2
+    image: quorate/quorate:0.1.3
     command: [work, letters, --slots, "2", --work-dir, /work, --http, "http://127.0.0.1:8080/"]
     network_mode: service:application
     read_only: true

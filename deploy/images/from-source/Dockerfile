@@ -2,7 +2,7 @@
 # It needs BuildKit and a network:
 #
 #   docker build -f deploy/images/from-source/Dockerfile --output target/images .
-#   docker build -t quorate/work-queue:0.1.2 target/images/work-queue
+#   docker build -t quorate/work-queue:0.1.3 target/images/work-queue
 #
 # This file needs docker.io and crates.io. The tests cannot reach them, so this file is not tested.
 FROM rust:1.95.0-bookworm AS build

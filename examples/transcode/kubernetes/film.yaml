@@ -18,7 +18,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: film
-      image: example/transcode:0.1.2
+      image: example/transcode:0.1.3
       args: [run, --no-compare, --patience, "300", --output, /blobs/film.mp4]
       workingDir: /blobs
       env:

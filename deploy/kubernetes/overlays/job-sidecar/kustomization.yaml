@@ -7,6 +7,6 @@ resources:
   - job.yaml
 images:
   - name: quorate/work-queue
-    newTag: 0.1.2
+    newTag: 0.1.3
   - name: example/producer
-    newTag: 0.1.2
+    newTag: 0.1.3

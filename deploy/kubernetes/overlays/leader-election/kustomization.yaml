@@ -10,4 +10,4 @@ resources:
   - ../../base/leader-election
 images:
   - name: quorate/leader-election
-    newTag: 0.1.2
+    newTag: 0.1.3

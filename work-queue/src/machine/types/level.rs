@@ -1,6 +1,6 @@
 //! The commands and fields that each machine level adds. A node of an earlier version cannot decode them.
 //!
-//! Level 2 is the release 0.1.1, so its list never changes.
+//! Level 2 is the release 0.1.1, and level 3 is 0.1.2, so their lists never change.
 
 use super::{Command, Settlement, limits};
 
