@@ -1,12 +1,47 @@
-# docs/kubernetes.md explains these values.
+# docs/kubernetes.md and docs/kubernetes-clusters.md explain these values.
+
+global:
+  # The default of image.registry.
+  imageRegistry: ""
+  # In addition to image.pullSecrets.
+  imagePullSecrets: []
+  compatibility:
+    openshift:
+      # Leaves the user and the groups of pods to the cluster. auto: on OpenShift. force: always. disabled: never.
+      adaptSecurityContext: auto
 
 image:
   # A registry or a path that precedes quorate/…, such as registry.example/mirror.
   registry: ""
-  # The default is the version of the chart.
+  # The tag of all images of Quorate. The default is the version of the chart.
   tag: ""
+  # The image of hooks and init containers, and its digest, such as sha256:….
+  repository: quorate/quorate
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
+
+# For all objects and their pods.
+commonLabels: {}
+commonAnnotations: {}
+
+# For all pods. The values with these names in hooks, in a pattern or in a worker add to them.
+podLabels: {}
+podAnnotations: {}
+
+# For all pods and containers. Each field replaces the chart's, and null omits it. The chart's fields pass Pod Security
+# "restricted", with 65532 as runAsUser, runAsGroup and fsGroup, and a read-only root file system.
+podSecurityContext: {}
+containerSecurityContext: {}
+
+# The pods that run to completion: the hooks, the renewal of certificates and the test.
+hooks:
+  podLabels: {}
+  podAnnotations: {}
+
+# "::" for IPv6 and IPv4, or 0.0.0.0. The default is "::", except where the program may be older than 0.1.2: with hasQuorate,
+# and with a tag that is an older version or no version.
+listenAddress: ""
 
 tls:
   # generated: Jobs of this chart create and renew the certificates. cert-manager: issuerRef does. existing: you do.
@@ -17,6 +52,11 @@ tls:
   hosts: []
   # For cert-manager, such as {name: quorate, kind: Issuer}. The issuer must provide ca.crt.
   issuerRef: {}
+  # For cert-manager: a ConfigMap or Secret with the authorities that all pods trust instead of ca.crt of the issuer.
+  caBundle:
+    kind: ConfigMap
+    name: ""
+    key: ca.crt
 
 clusterDomain: cluster.local
 
@@ -44,9 +84,17 @@ networkPolicy:
         # A collector of traces.
         - { protocol: TCP, port: 4317 }
         - { protocol: TCP, port: 4318 }
+  hooks:
+    # These pods can reach DNS, the replicas and these destinations, which must include the API of Kubernetes. {} allows all.
+    egress: [{}]
+  workers:
+    # With true, workers can reach only DNS, the queue, networkPolicy.egress and these destinations.
+    enabled: false
+    egress: []
 
 workQueue:
   enabled: true
+  # A repository, which may end with :TAG or @sha256:….
   image: quorate/work-queue
   # 3 or 5. With PostgreSQL, 1 or more.
   replicas: 3
@@ -72,7 +120,7 @@ workQueue:
   resources:
     requests: { cpu: 250m, memory: 1Gi }
     limits: { memory: 1Gi }
-  # Kubernetes does not allow a change after the installation.
+  # A later change needs the steps of "Larger volumes" in docs/kubernetes.md.
   storage:
     size: 10Gi
     className: ""
@@ -89,10 +137,15 @@ workQueue:
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
+  podLabels: {}
   podAnnotations: {}
   serviceAccountAnnotations: {}
   # More variables, as in a container.
   env: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  # The text of a roles file, as with --set-file. The token of the chart may still do everything.
+  roles: ""
 
 # Elections on Leases, which need no servers. Each of your service accounts in this namespace gets a Role for the named elections.
 #   my-account: [planner]
@@ -124,9 +177,13 @@ leaderElection:
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
+  podLabels: {}
   podAnnotations: {}
   serviceAccountAnnotations: {}
   env: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  roles: ""
 
 scatterGather:
   enabled: false
@@ -143,8 +200,12 @@ scatterGather:
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
+  podLabels: {}
   podAnnotations: {}
   env: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  roles: ""
 
 # Each entry needs name, image and command. It can override each key of workerDefaults.
 #   - name: thumbnails
@@ -152,7 +213,18 @@ scatterGather:
 #     command: [/app/thumbnail]
 workers: []
 
+# Workers for each stage of a pipeline, as in docs/kubernetes-pipelines.md.
+#   films:
+#     file: …                 # the text, as with --set-file pipelines.films.file=films.toml
+#     scripts:                # the texts of scripts by their paths, relative to the file
+#       bin/encode.sh: …
+#     stages:                 # image, and the keys of workerDefaults except queue and hasQuorate
+#       encode: { replicas: 4, slots: 2 }
+pipelines: {}
+
 workerDefaults:
+  # With false, the chart creates nothing for this worker or stage.
+  enabled: true
   # The default is the name of the entry.
   queue: ""
   # The jobs that one pod runs at the same time.
@@ -161,6 +233,8 @@ workerDefaults:
   args: []
   # With true, the image has the program /quorate. Otherwise, an init container adds it.
   hasQuorate: false
+  # For the image of the worker. The default is that of Kubernetes.
+  imagePullPolicy: ""
   replicas: 1
   autoscaling:
     # none: `replicas` pods. cpu: by the usage of the processors. keda: by the waiting jobs, with KEDA 2.18 or later.
@@ -170,16 +244,20 @@ workerDefaults:
     cpuPercent: 70
   # Running jobs get almost this long to finish when a pod stops.
   terminationGracePeriodSeconds: 60
-  # The resources of an entry replace all of these.
+  # The resources of an entry replace all of these. They do not apply to the stages of pipelines.
   resources:
     requests: { cpu: 500m, memory: 128Mi, ephemeral-storage: 1Gi }
     limits: { memory: 512Mi, ephemeral-storage: 4Gi }
+  # Another user than this one replaces that of the podSecurityContext for all pods.
   runAsUser: 65532
+  podSecurityContext: {}
+  containerSecurityContext: {}
   serviceAccountName: ""
   affinity: {}
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
+  podLabels: {}
   podAnnotations: {}
   # The command receives these variables, except QUORATE_…. Name others in args, as in [--env, LD_LIBRARY_PATH].
   env: []

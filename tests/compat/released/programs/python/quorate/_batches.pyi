@@ -7,6 +7,7 @@ from ._hooks import Enqueue, Hook
 from ._io import BLOCKING, run
 from ._jobs import hooked, send
 from ._json import to_json
+from ._large import encode_job
 from ._options import NewJob, document
 from ._status import BatchStatus
 JOBS_MAX = 1000000

@@ -38,22 +38,25 @@ async def upload(client: Client, source: File | bytes, name: str | None) -> Blob
 async def upload_output(client: Client, job_id: str, token: int, source: File | bytes, name: str | None) -> Blob:
     ...
 
+async def upload_value(client: Client, content: bytes, name: str) -> Blob:
+    ...
+
 async def _own_folder(client: Client) -> str:
     ...
 
 def _name_of(source: File | bytes) -> str:
     ...
 
-async def _put(client: Client, source: File | bytes, name_for: Callable[[str], str]) -> Blob:
+async def _put(client: Client, source: File | bytes, name_for: Callable[[str], str], wait: float=TRANSFER_WAIT) -> Blob:
     ...
 
 async def _hash(client: Client, file: BinaryIO) -> tuple[str, int]:
     ...
 
-async def _get(client: Client, blob: Blob | str, file: BinaryIO) -> None:
+async def _get(client: Client, blob: Blob | str, file: BinaryIO, is_urgent: bool=False) -> None:
     ...
 
-async def read(client: Client, blob: Blob | str) -> bytes:
+async def read(client: Client, blob: Blob | str, is_urgent: bool=False) -> bytes:
     ...
 
 async def download(client: Client, blob: Blob | str, to: File) -> Path:
@@ -62,5 +65,5 @@ async def download(client: Client, blob: Blob | str, to: File) -> Path:
 async def expand(client: Client, files: Sequence[Blob]) -> list[Blob]:
     ...
 
-async def value(client: Client, field: str, document: Mapping[str, Any], files: list[Blob]) -> Any:
+async def value(client: Client, field: str, document: Mapping[str, Any], files: list[Blob], is_urgent: bool=False) -> Any:
     ...

@@ -19,14 +19,17 @@ from typing import Any
 from ._attempt import RELEASE, Attempt, Outcome
 from ._client import log
 from ._errors import CancelReason
-from ._handler import stopped
-from ._holder import HEARTBEAT_SECONDS, Holder
+from ._exceptions import failure, stopped
+from ._handler import Handler
+from ._holder import Holder
 from ._io import run
 from ._lease import Lease
+from ._session import HEARTBEAT_SECONDS
 from ._signals import SPREAD_SECONDS, first_signal
 from ._time import now
 from ._worker import Worker
 KILL_SECONDS = 1.0
+EXIT_SECONDS = 5.0
 FORWARD_SECONDS = 0.05
 PR_SET_PDEATHSIG = 1
 Load = Callable[[], Sequence[Worker[Any]]]
@@ -48,7 +51,9 @@ class Child:
         context = multiprocessing.get_context('spawn')
         self._pipe, its_end = context.Pipe()
         self._until = context.RawValue('d')
-        self._process = context.Process(target=_child_main, args=[load, its_end, self._until], name='quorate-worker')
+        self._is_stopping = context.RawValue('b')
+        arguments = [load, its_end, self._until, self._is_stopping]
+        self._process = context.Process(target=_child_main, args=arguments, name='quorate-worker')
         self._process.start()
         its_end.close()
 
@@ -70,7 +75,13 @@ class Child:
     def kill(self) -> None:
         ...
 
-def _child_main(load: Load, pipe: Connection, until: Any) -> None:
+def _child_main(load: Load, pipe: Connection, until: Any, is_stopping: Any) -> None:
+    ...
+
+async def _execute_on_loop(handler: Handler, attempt: Attempt) -> Outcome:
+    ...
+
+async def _end_tasks() -> None:
     ...
 
 def _listen(pipe: Connection, until: Any, tasks: 'SimpleQueue[tuple[int, Attempt] | None]') -> None:

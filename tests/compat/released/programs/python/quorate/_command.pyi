@@ -9,14 +9,11 @@ from collections.abc import Sequence
 from functools import partial
 from types import FunctionType
 from typing import Any
+from . import _arguments
+from ._arguments import LOG_FORMAT, UsageError
 from ._client import log
 from ._errors import QuorateError
-from ._processes import run_in_processes
-from ._worker import Worker, is_importing, run_workers
-PROCESSES_MAX = 1000
-
-class _UsageError(Exception):
-    pass
+from ._worker import Worker, is_importing
 
 def _parser() -> argparse.ArgumentParser:
     ...

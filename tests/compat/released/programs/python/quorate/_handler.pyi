@@ -1,27 +1,24 @@
 """Calls a handler for one attempt, and turns whatever it does into an outcome."""
-import asyncio
 import inspect
 import os
-import sys
 import threading
-import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, suppress
-from typing import Any, NoReturn
+from typing import Any
 from . import _blobs
 from ._annotations import is_async, payload_reader
-from ._attempt import ERROR_BYTES, RELEASE, Attempt, Outcome, limited
+from ._attempt import Attempt, Outcome
 from ._blobs import blobs_of
 from ._client import Client, log
-from ._errors import Cancelled, CancelReason, Dead, Retry, Unavailable
+from ._errors import Cancelled, Dead, Retry, Unavailable
+from ._exceptions import cancelled_at_end, exit_if_forked, failure, outcome_of, verdict_of
 from ._hooks import Hook
 from ._io import BLOCKING, ON_LOOP
 from ._job import AsyncJob, BaseJob, Job
 from ._json import pack, to_json, unpack
-from ._signals import SPREAD_SECONDS, is_end_of_child
-from ._time import now
+from ._large import ALWAYS_FITS, fit_result, return_delay
 from ._typed import Mismatch
-_GROUP_NAME = 'BaseExceptionGroup'
+NO_INPUTS = 'the inputs are unavailable: '
 
 class Handler:
     """A function of the application with its hooks. `is_stopping` returns whether the worker shuts down."""
@@ -54,23 +51,5 @@ class Handler:
     async def _call_function(self, job: BaseJob[Any]) -> object:
         ...
 
-    async def _steered(self, attempt: Attempt, error: BaseException) -> Outcome | None:
-        ...
-
-    def _cancel_reason(self, attempt: Attempt, error: BaseException) -> CancelReason | None:
-        ...
-
-    async def _stops_soon(self) -> bool:
-        ...
-
-def stopped(reason: CancelReason) -> Outcome:
-    ...
-
-def _leaves(error: BaseException) -> Iterator[BaseException]:
-    ...
-
-def _failure(error: BaseException, **fields: object) -> Outcome:
-    ...
-
-def _exit_child(error: BaseException | None) -> NoReturn:
+async def _completion(job: BaseJob[Any], result: object) -> Outcome:
     ...

@@ -1,28 +1,33 @@
 """Holds the leases of one queue: requests them, renews them, and records their outcomes.
 
 One thread requests jobs while slots are free, and sends the outcomes of earlier jobs in the same request. A second one
-sends the outcomes that cannot wait for that, one starts heartbeats, and one sends progress. None of them runs code of
-the application, so a blocked handler or event loop costs no lease.
+sends the outcomes that cannot wait for that. Both end while the queue is idle, if its `Session` waits for it. None of
+them runs code of the application, so a blocked handler or event loop costs no lease.
 """
 import math
 import os
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
-from ._attempt import RETRY_SECONDS, Attempt, Outcome, heartbeat
+from ._attempt import RETRY_SECONDS, Attempt, Outcome
 from ._client import Client, Outage, Response, default_name, log, new_key, segment
 from ._errors import OverQuota, QuorateError, Rejected
 from ._io import run
 from ._json import to_json
+from ._keeper import keeper
 from ._options import Resources, Schedule
 from ._outcomes import LEASES_MAX, Ended, first_request, lists, settle
+from ._session import Member, join
 from ._settings import set_schedule
 from ._slots import Slots
 from ._time import now
 POLL_SECONDS = 1.0
-HEARTBEAT_SECONDS = 1.0
+LONG_POLLS_MAX = 4
+WOKEN_SECONDS = 0.001
+OUTCOME_SECONDS = 1.0
 CANCEL_SECONDS = 3.0
 
 @dataclass(frozen=True)
@@ -35,31 +40,37 @@ class Options:
     name: str | None = None
     provides: Resources | None = None
     schedules: Sequence[Schedule] = ()
+    needs_keeper: bool = True
+    temporary: float | None = None
 
 class Holder:
     """One run of a worker. It calls `begin` for each lease, which must not block, and expects one `settle` for each."""
 
-    def __init__(self, options: Options, slots: Slots, begin: Callable[[Attempt], None]) -> None:
+    def __init__(self, options: Options, slots: Slots, begin: Callable[[Attempt], None], on_error: Callable[[], None] | None=None) -> None:
+        self._on_error = on_error
         self._options, self._client, self._slots, self._begin = (options, options.client, slots, begin)
         self._name = options.name or default_name()
         self._path = f'queues/{segment(options.queue)}/leases'
         self._request = {'worker': self._name, 'lease_ms': options.lease and round(options.lease * 1000), 'provides': dict(options.provides or {})}
+        if options.temporary:
+            self._request['temporary_ms'] = round(options.temporary * 1000)
         self._schedules = list(options.schedules)
         self._opening_timeout = self._client.renewal_timeout(2 * (options.lease or math.inf))
         self._opening: tuple[object, str | None] | None = None
-        self._session: str | None = None
+        self._used_session: str | None = None
+        self._member: Member | None = None
+        self._outage, self._is_accepted = (Outage(f'queue {options.queue}'), False)
         self.process = os.getpid()
         self.error: BaseException | None = None
-        self._has_requested = threading.Event()
+        self.has_requested = threading.Event()
         self.stopping = threading.Event()
         self._stopped = threading.Event()
         self._attempts: set[Attempt] = set()
         self._ended: list[Ended] = []
         self._requests_soon = False
-        self._is_polling = True
+        self._is_polling = self._is_settling = False
         self._grace_ends = math.inf
-        self._interval = HEARTBEAT_SECONDS
-        self._must_settle, self._must_renew = (threading.Condition(slots.lock), threading.Condition(slots.lock))
+        self._must_settle = threading.Condition(slots.lock)
 
     def start(self) -> None:
         ...
@@ -73,6 +84,9 @@ class Holder:
     def _run(self, task: Callable[[], None]) -> None:
         ...
 
+    def _fail(self, error: BaseException) -> None:
+        ...
+
     def settle(self, attempt: Attempt, outcome: Outcome) -> None:
         ...
 
@@ -82,7 +96,7 @@ class Holder:
     def shut_down(self) -> None:
         ...
 
-    def end_grace(self) -> None:
+    def end_grace(self, moment: float=-math.inf) -> None:
         ...
 
     def _cancel_all(self) -> None:
@@ -94,22 +108,28 @@ class Holder:
     def _expect_request(self, is_soon: bool) -> None:
         ...
 
+    def _wake(self) -> None:
+        ...
+
     def _poll(self) -> None:
+        ...
+
+    def _poll_until_empty(self) -> bool:
+        ...
+
+    def _pause_after(self, error: QuorateError) -> None:
         ...
 
     def _store_schedules(self) -> None:
         ...
 
-    def _lease_jobs(self, had_jobs: bool) -> bool:
+    def _lease_jobs(self, had_jobs: bool, is_woken: bool) -> bool | None:
         ...
 
-    def _request_jobs(self, count: int, is_short: bool, ended: list[Ended]) -> Response:
+    def _request_jobs(self, session: str | None, count: int, wait: float, ended: list[Ended]) -> Response:
         ...
 
     def _open_session(self, request: object) -> Response:
-        ...
-
-    def _hold(self, attempts: list[Attempt]) -> None:
         ...
 
     def _take_ended(self) -> list[Ended]:
@@ -122,13 +142,4 @@ class Holder:
         ...
 
     def _repeat(self, attempt: Attempt, outcome: Outcome) -> None:
-        ...
-
-    def _keep_alive(self) -> None:
-        ...
-
-    def _heartbeat(self, session: str) -> None:
-        ...
-
-    def _report_progress(self) -> None:
         ...

@@ -8,8 +8,9 @@ from ._blobs import Blob, blobs_of
 from ._client import Client, cutoff_for, new_key, segment
 from ._errors import JobFailed, Unavailable
 from ._hooks import Enqueue, Hook
+from ._large import encode_job
 from ._options import JobOptions, NewJob, document, new_job
-from ._status import JobStatus, job_status, typed_result
+from ._status import JobStatus, job_status, typed_result, with_payload
 from ._time import Duration, end_of, now, seconds
 from ._typed import reader
 WAIT_MAX = 5.0

@@ -1,14 +1,18 @@
 """The addresses of a cluster, its credentials, and the idle connections to it."""
+import copy
 import os
 import ssl
 import weakref
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 from ._errors import OutcomeUnknown, Unavailable
 from ._http import Connection, FileError, Request
 from ._io import Io
 from ._time import now
+from ._tls import Recipe, context_from_files, recipe_of
 from ._token import read_token
 IDLE_MAX = 20.0
 FRESH = 0.002
@@ -49,7 +53,10 @@ class Servers:
         if not self._addresses:
             raise ValueError('the list of servers is empty; write http://HOST:PORT')
         self._default_port, self._token, self._ssl_context = (default_port, token, ssl_context)
-        self._token_file, self._ca, self._cert, self._key = (_variable(f'QUORATE_SERVERS_{name}') for name in ('TOKEN_FILE', 'CA', 'CERT', 'KEY'))
+        self._files = tuple((_variable(f'QUORATE_SERVERS_{name}') for name in ('TOKEN_FILE', 'CA', 'CERT', 'KEY')))
+        self._token_file = self._files[0]
+        self._new_context: Recipe = partial(context_from_files, *self._files[1:])
+        self.is_incomplete_copy = False
         self.current = 0
         self._open_pools()
         self._authorization()
@@ -66,6 +73,12 @@ class Servers:
         ...
 
     def __len__(self) -> int:
+        ...
+
+    def identity(self) -> Hashable:
+        ...
+
+    def for_keeper(self) -> 'Servers':
         ...
 
     def leave(self, server: int) -> None:

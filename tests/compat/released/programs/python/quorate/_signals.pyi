@@ -15,7 +15,7 @@ _replaced: dict[int, Any] = {}
 _forking = threading.local()
 
 @contextmanager
-def first_signal() -> Iterator[Callable[[], bool]]:
+def first_signal(until_exit: bool=False) -> Iterator[Callable[[], bool]]:
     ...
 
 def is_end_of_child(error: BaseException | None) -> bool:

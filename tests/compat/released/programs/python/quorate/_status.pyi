@@ -1,10 +1,12 @@
 """What a producer learns about jobs, batches and queues."""
+import logging
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 from . import _blobs
 from ._blobs import Blob, blobs_of
 from ._client import Client, segment
+from ._errors import QuorateError, Rejected
 from ._json import to_json, unpack
 from ._typed import Mismatch, Reader, reader
 State = Literal['blocked', 'delayed', 'ready', 'leased', 'completed', 'dead', 'cancelled']
@@ -41,10 +43,20 @@ class JobStatus:
         ...
 
     @property
+    def lost_values(self) -> list[str]:
+        ...
+
+    @property
     def labels(self) -> dict[str, str]:
         ...
 
+def _lost(value: str, job_id: str) -> str:
+    ...
+
 async def job_status(client: Client, job: Mapping[str, Any]) -> JobStatus:
+    ...
+
+async def with_payload(client: Client, job: Mapping[str, Any]) -> JobStatus:
     ...
 
 @dataclass(frozen=True)

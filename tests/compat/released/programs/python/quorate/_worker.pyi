@@ -97,15 +97,18 @@ def _shut_down_all(workers: list[Worker[Any]]) -> None:
     ...
 
 class _Threads:
-    """Has a thread for each slot."""
+    """Has a thread for each slot that it has used."""
 
     def __init__(self, worker: Worker[Any]) -> None:
         self._ready: SimpleQueue[Attempt | None] = SimpleQueue()
-        self._count = worker._slots
-        self.holder = Holder(worker._options, Slots(self._count), self._ready.put)
+        self._slots, self._count = (Slots(worker._slots), 0)
+        self.holder = Holder(worker._options, self._slots, self._begin)
         self._handler = worker._handler(self.holder.stopping.is_set)
 
     def start(self) -> None:
+        ...
+
+    def _begin(self, attempt: Attempt) -> None:
         ...
 
     def _work(self) -> None:

@@ -2,16 +2,14 @@
 
 The spans have the names and attributes of those that `quorate work` exports.
 """
-import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-from ._attempt import limited
-from ._errors import Cancelled, Dead, Retry
-from ._handler import _leaves
+from ._errors import Cancelled, Retry
+from ._exceptions import text_of, verdict_now
 from ._hooks import Enqueue, Hook
 from ._job import BaseJob
 __all__ = ['Tracing']
@@ -38,7 +36,4 @@ def _attributes(job: BaseJob[Any]) -> dict[str, str | int]:
     ...
 
 def _record_error(span: trace.Span, job: BaseJob[Any], error: BaseException) -> None:
-    ...
-
-def _is_release(job: BaseJob[Any], errors: list[BaseException]) -> bool:
     ...

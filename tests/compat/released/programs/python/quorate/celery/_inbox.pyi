@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import NamedTuple
 from .._attempt import RELEASE, Attempt, Outcome
 from .._client import Client, log
-from .._handler import stopped
+from .._exceptions import stopped
 from .._holder import Holder, Options
 from .._outcomes import LEASES_MAX
 from .._slots import Slots
@@ -24,14 +24,11 @@ class Source:
     """A holder that keeps its leases after it has stopped, and ends with the last of them."""
 
     def __init__(self, options: Options, slots: Slots, begin: 'Callable[[Delivery], None]', wake: Callable[[], None]):
-        self.holder = Holder(options, slots, lambda attempt: begin(Delivery(self, attempt)))
+        self.options = options
+        self.holder = Holder(options, slots, lambda attempt: begin(Delivery(self, attempt)), wake)
         self.ended = threading.Event()
-        self._wake = wake
 
-    def start(self) -> None:
-        ...
-
-    def _supervise(self) -> None:
+    def end(self) -> None:
         ...
 
 class Delivery(NamedTuple):
@@ -42,11 +39,10 @@ class Delivery(NamedTuple):
         ...
 
 class _OneRequest(Slots):
-    """Lets a holder request one job, once."""
+    """Lets a holder request one job, once. A request with an expired session does not count."""
 
     def __init__(self) -> None:
         super().__init__(1)
-        self._has_requested = False
 
     def wait(self, holder: object, must_stop: Callable[[], bool]) -> int:
         ...
@@ -55,10 +51,15 @@ class Inbox:
     """All consumers share the slots, whose number is the prefetch count. `wake` announces that `take` has news."""
 
     def __init__(self, client: Client, lease: float | None, wake: Callable[[], None]) -> None:
-        self._client, self._lease, self._wake = (client, lease, wake)
+        self._client, self._lease, self.wake = (client, lease, wake)
+        self.needs_keeper = True
+        self.on_turn: Callable[[], None] | None = None
         self._process = os.getpid()
+        self._prefetch = LEASES_MAX
+        self._ceiling: int | None = None
         self._slots = Slots(LEASES_MAX)
         self._consumers: dict[Source, str] = {}
+        self._cancelled: list[Source] = []
         self._retired: list[Source] = []
         self._arrived: deque[Delivery] = deque()
         self._unacknowledged: dict[str, Delivery] = {}
@@ -71,10 +72,13 @@ class Inbox:
     def prefetch(self, count: int) -> None:
         ...
 
+    def allow(self, count: int) -> None:
+        ...
+
     def consume(self, tag: str, queue: str) -> None:
         ...
 
-    def cancel(self, tag: str) -> None:
+    def cancel(self, tag: str | None=None) -> None:
         ...
 
     def take(self) -> tuple[str, Attempt] | None:
@@ -83,7 +87,10 @@ class Inbox:
     def get(self, queue: str) -> Attempt | None:
         ...
 
-    def settle(self, lease_id: str, outcome: Outcome) -> None:
+    def find(self, lease_id: str) -> Delivery | None:
+        ...
+
+    def settle(self, lease_id: str, outcome: Outcome) -> bool:
         ...
 
     def unacknowledged(self) -> list[str]:
@@ -95,10 +102,16 @@ class Inbox:
     def flush(self) -> None:
         ...
 
+    def _resize(self) -> None:
+        ...
+
     def _source(self, queue: str, slots: Slots, begin: Callable[[Delivery], None]) -> Source:
         ...
 
-    def _retire(self, source: Source) -> None:
+    def _stop(self, source: Source) -> None:
+        ...
+
+    def _retire(self) -> None:
         ...
 
     def _accept(self, delivery: Delivery) -> bool:

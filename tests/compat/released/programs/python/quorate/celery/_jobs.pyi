@@ -1,4 +1,4 @@
-"""Converts the queues and messages of kombu to queues and jobs, and back."""
+"""Converts the messages of kombu to the payloads and options of jobs, and back."""
 import base64
 import json
 from collections.abc import Mapping
@@ -7,20 +7,30 @@ from typing import Any
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.utils import json as kombu_json
 from .._attempt import Attempt
-from .._json import to_json, unpack
-from .._options import JobOptions, NewJob, document
+from .._json import to_json
+from .._options import JobOptions
+from ._options import Settings
 LABEL_BYTES_MAX = 1024
 LAST_PRIORITY = 15
-ATTEMPTS = 20
+PACKED = b'celery-message-1'
 
 def is_task(message: Mapping[str, Any]) -> bool:
     ...
 
-def to_job(message: Mapping[str, Any], settings: Mapping[str, Any]) -> bytes:
+def to_document(message: Mapping[str, Any]) -> dict[str, Any]:
+    ...
+
+def packed(payload: Mapping[str, Any]) -> bytes:
+    ...
+
+def unpacked(data: bytes) -> dict[str, Any]:
+    ...
+
+def options_of(message: Mapping[str, Any], settings: Settings) -> JobOptions:
     ...
 
 def _future(eta: str | None) -> datetime | None:
     ...
 
-def from_job(attempt: Attempt) -> dict[str, Any]:
+def from_document(payload: Any, attempt: Attempt) -> dict[str, Any]:
     ...

@@ -11,6 +11,8 @@ from typing import Any
 from django.conf import settings
 from django.utils import timezone
 from django.utils.module_loading import import_string
+from .._exceptions import text_of
+from .._handler import NO_INPUTS
 from ._tasks import InvalidTask, Task, TaskError, TaskResult, TaskResultStatus
 PRIORITY_STEPS = (1, 2, 5, 10, 25, 50, 75, 100)
 PRIORITY_DEFAULT, PRIORITY_LAST = (8, 15)

@@ -1,14 +1,18 @@
 """The handler that runs a task in a worker."""
 from __future__ import annotations
-import traceback
+import os
 from collections.abc import Mapping
+from contextlib import suppress
+from inspect import iscoroutinefunction
 from typing import Any, NoReturn
+from asgiref.sync import async_to_sync
 from django.db import close_old_connections, reset_queries
 from django.utils import timezone
-from .. import Dead, Job, Queue, QuorateError, Retry
+from .. import Cancelled, Dead, Job, Queue, QuorateError, Retry
 from .._client import log
-from .._json import to_json
-from .._signals import is_end_of_child
+from .._exceptions import cancelled_at_end, exit_if_forked, original, trace_of, verdict_of
+from .._io import BLOCKING, run
+from .._large import fit_result
 from . import _jobs
 from ._tasks import InvalidTask, Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from .backends import QuorateBackend
@@ -30,7 +34,7 @@ class Runner:
     def _details(self, job: Job[Any]) -> Mapping[str, Any]:
         ...
 
-    def _run(self, result: TaskResult[Any], failures: int) -> object:
+    def _run(self, job: Job[Any], result: TaskResult[Any], failures: int) -> object:
         ...
 
     def _fail(self, result: TaskResult[Any], error: BaseException) -> NoReturn:
@@ -38,6 +42,9 @@ class Runner:
 
     def _finish(self, result: TaskResult[Any], status: str) -> None:
         ...
+
+def _call(job: Job[Any], result: TaskResult[Any]) -> object:
+    ...
 
 def _clean_up() -> None:
     ...

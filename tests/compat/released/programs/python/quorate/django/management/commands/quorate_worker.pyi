@@ -9,12 +9,9 @@ from django.apps import apps
 from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import connections
-from .... import Queue, QuorateError, Worker
+from .... import Queue, QuorateError, Worker, _arguments
 from ...._attempt import LEASE_MIN
 from ...._client import default_name, log
-from ...._command import PROCESSES_MAX
-from ...._processes import run_in_processes
-from ...._worker import run_workers
 from ..._runner import Runner
 from ..._tasks import task_backends
 from ...backends import QuorateBackend
