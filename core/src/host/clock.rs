@@ -95,11 +95,16 @@ pub fn wall_ms() -> u64 {
 
 fn wall() -> Duration {
     match VIRTUAL.get() {
-        None => SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default(),
+        None => system_wall(),
         Some(origin) => origin.wall + origin.tokio.elapsed(),
     }
+}
+
+fn system_wall() -> Duration {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    #[cfg(feature = "next-level")]
+    let since_epoch = since_epoch.map(crate::hooks::clock_offset::apply);
+    since_epoch.unwrap_or_default()
 }
 
 /// Reads both clocks that a replica receives with its inputs.
