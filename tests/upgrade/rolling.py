@@ -15,7 +15,8 @@ from support import HERE, TIMEOUT, Server, free_address, run, send, spawn, until
 NEXT_LEVEL = {"TEST_NEXT_LEVEL": "1"}
 # The events that each client must add after each step.
 EVENTS_PER_STEP = 3
-# A request that needs level 3. No release could read it from the log.
+# A request that needs this level. A release without it could not read the request from the log.
+EDITION_2_LEVEL = 3
 PUT_EDITION_2 = "PUT /v1/pipelines/new", {"edition": 2, "stages": [{"name": "a"}]}
 
 
@@ -166,6 +167,15 @@ def check_early_activation_is_refused(cluster: Cluster, present: Path) -> None:
     assert cluster.level() == cluster.first_level
 
 
+def check_edition_2(queue: Cluster, is_present: bool) -> None:
+    """Checks that the level of the release decides whether edition 2 is accepted, whatever version the nodes run."""
+    status, text = send(queue.nodes[0].address, *PUT_EDITION_2)
+    if queue.first_level >= EDITION_2_LEVEL:
+        assert status < 300, (status, text)
+    else:
+        assert status >= 400 and (not is_present or b"quorate cluster upgrade" in text), (status, text)
+
+
 def activate(cluster: Cluster, old: Path, present: Path) -> int:
     """Activates the highest level, and checks that the released binary can then no longer take part."""
     level = cluster.highest_level()
@@ -188,17 +198,18 @@ def roll(
     load.wait_for_progress()
 
     for step, quorate in ("upgrade", present), ("rollback", old.quorate), ("second upgrade", present):
+        # The program of `--old` can have the feature `next-level` too.
+        env = NEXT_LEVEL if quorate == present else {}
         for index in range(3):
             for cluster in clusters:
-                cluster.replace(index, quorate)
+                cluster.replace(index, quorate, env)
                 if index == 1:
                     check_early_activation_is_refused(cluster, present)
             after_step()
             load.wait_for_progress()
         assert all(cluster.level() == cluster.first_level for cluster in clusters)
         assert bool(queue.value_files()) == (queue.first_level > 1)
-        status, text = send(node.address, *PUT_EDITION_2)
-        assert status >= 400 and (quorate != present or b"quorate cluster upgrade" in text), (status, text)
+        check_edition_2(queue, quorate == present)
         print(f"ok: {step}", flush=True)
 
     levels = [activate(cluster, old.quorate, present) for cluster in clusters]
