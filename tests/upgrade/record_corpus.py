@@ -14,7 +14,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import record_edition_2
 import record_elections
+import record_level_3
 import record_local
 from stores import Postgres
 from support import Server, run, send, spawn, until
@@ -29,6 +31,8 @@ SHORT_KEY = {"Idempotency-Key": "short", "Idempotency-Key-Ttl": "1800"}
 LARGE = "x" * 66_000
 # Sentences for people, which may be reworded, and estimates.
 UNSTABLE = {"detail", "eta_ms", "oldest_age_ms", "lease", "valid_for_ms"}
+# A build with the feature `next-level` shows this field. It stores the same bytes as one without it.
+TEST_HOOK = "added"
 # Its first attempt saves a checkpoint that is too large for the log, and fails.
 WORKER = """
 cat "$WORK_INPUT_DIR"/* | tee "$WORK_OUTPUT_DIR/copy.txt"
@@ -180,10 +184,11 @@ def add_level_2(server: Server) -> None:
     server.api(f"POST /v1/pipelines/resumed/runs/{started['id']}/resume", {})
 
 
-def add_rows(server: Server) -> None:
+def add_rows(server: Server, quorate: Path) -> None:
     """Adds everything that needs no blob store."""
     for add in add_jobs, add_sharing, add_batches, add_schedules_and_pipelines, add_level_2:
         add(server)
+    record_level_3.add(server, quorate)
 
 
 def add_files(server: Server, quorate: Path, blobs: Path) -> None:
@@ -208,7 +213,7 @@ def add_files(server: Server, quorate: Path, blobs: Path) -> None:
 
 
 def fill_queue(server: Server, quorate: Path, blobs: Path) -> None:
-    add_rows(server)
+    add_rows(server, quorate)
     add_files(server, quorate, blobs)
 
 
@@ -240,16 +245,18 @@ def queue_requests(server: Server) -> Iterator[dict[str, Any]]:
     """Yields requests that read everything, and then those that show what only has an effect."""
     paths = [f"/v1/{name}" for name in ("queues", "batches", "workers", "schedules", "pipelines", "blob-store")]
     paths += ["/v1/queues/lasting", "/v1/pipelines/graph?version=1", "/v1/pipelines/graph/runs"]
-    paths += ["/v1/pipelines/resumed/runs"]
+    paths += [f"/v1/pipelines/{name}/runs" for name in ("resumed", "films", "cleaned", "squares")]
     paths += [f"/v1/queues/{it['name']}/jobs" for it in server.list_all("/v1/queues")]
     paths += [f"/v1/batches/{it['id']}/results" for it in server.list_all("/v1/batches")]
-    paths += [f"/v1/pipelines/graph/runs/{it['id']}/results" for it in server.list_all("/v1/pipelines/graph/runs")]
+    for runs in (f"/v1/pipelines/{name}/runs" for name in ("graph", "films", "squares")):
+        paths += [f"{runs}/{it['id']}/results" for it in server.list_all(runs)]
     paths += [f"/v1/jobs/{it['id']}/items" for it in server.list_all("/v1/queues/graph--all/jobs")]
     yield from ({"request": f"GET {path}"} for path in paths)
     yield KEYED
     yield KEYED | {"headers": SHORT_KEY}
     yield {"request": "POST /v1/queues/keyed/jobs", "body": WINDOW}
     yield {"request": "POST /v1/batches", "body": {"queue": "open", "key": "open"}}
+    yield {"request": "POST /v1/broadcasts/news", "body": {"payload": "again"}}
     for queue in "states", "shared", "joins":
         yield {"request": f"POST /v1/queues/{queue}/leases", "body": {"worker": "next", "max": 9}}
 
@@ -269,7 +276,8 @@ def common(first: Any, second: Any) -> Any:
         assert first == second, (first, second)
         return first
     kept = [name for name, value in first.items() if isinstance(value, dict | list) or value == second[name]]
-    return {name: common(first[name], second[name]) for name in kept if name not in UNSTABLE and first[name] != LARGE}
+    kept = [name for name in kept if name not in UNSTABLE and name != TEST_HOOK and first[name] != LARGE]
+    return {name: common(first[name], second[name]) for name in kept}
 
 
 def observe(quorate: Path, pattern: str, source: Path) -> list[dict[str, Any]]:
@@ -336,7 +344,7 @@ def record_postgres(quorate: Path, out: Path) -> None:
     with ExitStack() as stack:
         database, work = Postgres(stack), Path(stack.enter_context(tempfile.TemporaryDirectory()))
         server = Server(stack, "work-queue", work / "data", "--store", database.url).start(quorate)
-        add_rows(server)
+        add_rows(server, quorate)
         assert send(server.address, "POST /v1/cluster/snapshot")[0] == 200
         until("the database has a snapshot", lambda: database.sql("SELECT idx FROM quorate.snapshots"))
         server.enqueue("after-snapshot", payload="from REST")
@@ -358,6 +366,9 @@ def check_is_portable(out: Path) -> None:
     """Removes empty directories, as git does, and checks that no file names a directory of the recording."""
     temporary = f"{tempfile.gettempdir()}/".encode()
     for path in sorted(out.rglob("*"), reverse=True):
+        # A record of `--to` has absolute paths, from which it finds out where its project has moved.
+        if path.match(".quorate-results-*.json"):
+            continue
         if path.is_file():
             assert without_mask(temporary) not in without_mask(path.read_bytes()), path
         elif not any(path.iterdir()):
@@ -374,7 +385,9 @@ def main() -> None:
         record(quorate, "leader-election", fill_elections, out / "leader-election")
         record_postgres(quorate, out / "work-queue/postgres.sql")
         record_elections.record(quorate, out / "leader-election")
+        (out / "work-queue/squares.toml").write_text(record_level_3.SQUARES)
         record_local.record(quorate, out / "local")
+        record_edition_2.record(quorate, out / "edition-2")
         check_is_portable(out)
 
 

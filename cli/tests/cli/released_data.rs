@@ -1,117 +1,36 @@
-//! Opens the data directories, backups, blobs and local runs that the binary of each release has written, and compares their
-//! content with what that binary reported. `tests/upgrade/record_corpus.py` has recorded both.
-//!
-//! Retention removes most rows as soon as a node starts years later. The complete comparison therefore runs the node in this
-//! process, with the wall clock of the recording. The real binary is checked with the rows that never expire.
+//! Opens what each release has stored in `tests/corpus`. `tests/upgrade/README.md` describes these files.
 
-use crate::nodes::Nodes;
-use crate::support::{command, expect_exit, send, text, wait_for};
-use quorate_core::node::backup;
-use quorate_core::types::NodeId;
-use quorate_harness::Server;
-use quorate_leader_election::Election;
-use quorate_leader_election::machine::ElectionStateMachine;
-use quorate_work_queue::machine::QueueStateMachine;
-use quorate_work_queue::{Blobs, CancellationToken, Job, JobError, NodeConfig, Queue, Worker};
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+mod projects;
+mod servers;
+
+use crate::support::{command, expect_exit};
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/corpus");
-const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
-const QUEUE: &str = "work-queue";
-const ELECTION: &str = "leader-election";
-const SOURCES: [&str; 3] = ["log", "snapshot", "backup"];
 
-/// A data directory or a backup, and the requests that the release has answered after it started from there.
-struct Recording {
-    path: PathBuf,
-    time_ms: u64,
-    exchanges: Vec<Value>,
+/// Returns the variable that sets the wall clock of the binary to this time, in milliseconds since the Unix epoch.
+fn clock_at(time_ms: u64) -> (&'static str, String) {
+    let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let offset_ms = i128::from(time_ms) - now_ms.cast_signed();
+    ("TEST_CLOCK_OFFSET_MS", offset_ms.to_string())
 }
 
-impl Recording {
-    /// Returns these sources of each release.
-    fn all(pattern: &str, sources: &[&str]) -> Vec<Self> {
-        let mut all = Vec::new();
-        for release in RELEASES {
-            all.extend(sources.iter().map(|it| Self::read(release, pattern, it)));
-        }
-        all
-    }
-
-    fn read(release: &str, pattern: &str, source: &str) -> Self {
-        let path = Path::new(CORPUS).join(release).join(pattern).join(source);
-        let lines = std::fs::read_to_string(path.with_extension("jsonl")).unwrap();
-        let parse = |line| serde_json::from_str::<Value>(line).unwrap();
-        let mut exchanges = Vec::from_iter(lines.lines().map(parse));
-        Self {
-            path,
-            time_ms: exchanges.remove(0)["time_ms"].as_u64().unwrap(),
-            exchanges,
-        }
-    }
-
-    fn exchange(&self, request: &str) -> &Value {
-        let mut exchanges = self.exchanges.iter();
-        exchanges.find(|it| it["request"] == request).unwrap()
-    }
-
-    /// Sets the clock of this thread to the time of the recording, and copies or restores the data to `dir`.
-    fn prepare(&self, pattern: &str, dir: &Path) -> NodeConfig {
-        quorate_core::clock::use_tokio_time_at(self.time_ms);
-        let restore = match pattern {
-            QUEUE => backup::restore::<QueueStateMachine>,
-            _ => backup::restore::<ElectionStateMachine>,
-        };
-        if self.path.is_dir() {
-            copy(&self.path, dir);
-        } else {
-            restore(&self.path, dir, NodeId(1)).unwrap();
-        }
-        NodeConfig::single(dir)
-    }
-
-    /// Repeats all requests.
-    async fn compare(self, router: axum::Router) {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let server = tokio::spawn(axum::serve(listener, router).into_future());
-        let repeat_all = move || {
-            for exchange in &self.exchanges {
-                repeat(address, exchange, &self.path);
-            }
-        };
-        tokio::task::spawn_blocking(repeat_all).await.unwrap();
-        server.abort();
-    }
+/// Returns a command with the `LANG` and the `PATH` of the recording, on which the keys of jobs depend. Each job of a recorded
+/// pipeline appends a line to the file `calls` in `home`.
+fn command_with_recorded_keys(home: &Path, args: &[&str]) -> Command {
+    let mut command = command(args);
+    command.env("LANG", "C").env("PATH", "/usr/bin:/bin");
+    command.env("HOME", home);
+    command
 }
 
 fn copy(from: &Path, to: &Path) {
-    let mut command = std::process::Command::new("cp");
+    let mut command = Command::new("cp");
     command.arg("-R").args([from, to]);
     expect_exit(0, command);
-}
-
-/// Sends a recorded request, and checks that the response contains the recorded one.
-fn repeat(address: SocketAddr, exchange: &Value, source: &Path) {
-    let request = exchange["request"].as_str().unwrap();
-    let headers = exchange["headers"].as_object().into_iter().flatten();
-    let headers = headers.map(|(name, value)| format!("{name}: {}\r\n", value.as_str().unwrap()));
-    let body = exchange.get("body").map(Value::to_string);
-    let body = body.unwrap_or_default();
-    let (status, response) = send(
-        address,
-        request,
-        &String::from_iter(headers),
-        body.as_bytes(),
-    );
-    let place = format!("{}: {request}: ", source.display());
-    assert!(status < 300, "{place}{}", text(&response));
-    let response = serde_json::from_slice(&response).unwrap();
-    assert_contains(&response, &exchange["response"], &place);
 }
 
 /// Like `assert_eq!`, but objects may have gained fields.
@@ -131,218 +50,5 @@ fn assert_contains(found: &Value, expected: &Value, place: &str) {
             }
         }
         _ => assert_eq!(found, expected, "{place}"),
-    }
-}
-
-/// Starts the real binary from a recording, with the real clock.
-fn start(pattern: &'static str, recording: &Recording) -> Nodes {
-    let mut nodes = Nodes::new(pattern, 1);
-    let dir = nodes.data_dir(1);
-    if recording.path.is_dir() {
-        copy(&recording.path, dir.as_ref());
-    } else {
-        let mut restore = command(&["cluster", "restore", pattern, "--node-id", "1"]);
-        restore.args(["--data-dir", &dir, "--from"]);
-        restore.arg(&recording.path);
-        expect_exit(0, restore);
-    }
-    let blobs = nodes.path("blobs");
-    if pattern == QUEUE {
-        copy(&recording.path.with_file_name("blobs"), blobs.as_ref());
-    }
-    nodes.start_all(&[("QUORATE_BLOBS", &format!("file://{blobs}"))]);
-    nodes
-}
-
-/// Returns the references to files within a response.
-fn references(value: &Value) -> Vec<&Value> {
-    match value {
-        Value::Object(fields) if fields.contains_key("uri") => vec![value],
-        Value::Object(fields) => fields.values().flat_map(references).collect(),
-        Value::Array(items) => items.iter().flat_map(references).collect(),
-        _ => Vec::new(),
-    }
-}
-
-#[tokio::test]
-async fn a_work_queue_has_the_content_that_the_release_reported() {
-    for recording in Recording::all(QUEUE, &SOURCES) {
-        let parent = tempfile::tempdir().unwrap();
-        let config = recording.prepare(QUEUE, &parent.path().join("data"));
-        let queue = Queue::embedded(config).await.unwrap();
-        let drain = CancellationToken::new();
-        let api = quorate_work_queue::api::Api::new(queue.service(), "serve", "0", drain);
-        recording.compare(api.router().unwrap()).await;
-        queue.shutdown().await;
-    }
-}
-
-#[tokio::test]
-async fn elections_have_the_content_that_the_release_reported() {
-    for recording in Recording::all(ELECTION, &SOURCES) {
-        let parent = tempfile::tempdir().unwrap();
-        let config = recording.prepare(ELECTION, &parent.path().join("data"));
-        let election = Election::embedded(config).await.unwrap();
-        let drain = CancellationToken::new();
-        let api = quorate_leader_election::api::Api::new(election.service(), "serve", None, drain);
-        recording.compare(api.router().unwrap()).await;
-        election.shutdown().await;
-    }
-}
-
-#[tokio::test]
-async fn the_cleanup_and_the_library_understand_the_blob_store_of_the_release() {
-    for recording in Recording::all(QUEUE, &["snapshot"]) {
-        let parent = tempfile::tempdir().unwrap();
-        let config = recording.prepare(QUEUE, &parent.path().join("data"));
-        let blobs = parent.path().join("blobs");
-        copy(&recording.path.with_file_name("blobs"), &blobs);
-        let blobs = Blobs::open(&format!("file://{}", blobs.display())).unwrap();
-        let queue = Queue::embedded(config).await.unwrap().blobs(blobs);
-
-        let usage = json!(queue.collect_blobs(false).await.unwrap());
-        let recorded = &recording.exchange("GET /v1/blob-store")["response"]["usage"];
-        assert_contains(&usage, recorded, "usage");
-
-        // This payload is in the blob store at level 1, and in a file of values at level 2.
-        let large = &recording.exchange("GET /v1/queues/large/jobs")["response"]["items"][0];
-        let large = large["id"].as_str().unwrap().parse().unwrap();
-        let length = async |job: Job<String>, _| Ok::<_, JobError>(job.payload.len());
-        let worker = Worker::new(&queue, "large").spawn(length).unwrap();
-        assert_eq!(queue.wait::<usize>(large).await.unwrap(), 66_000);
-        worker.stop().await.unwrap();
-        queue.shutdown().await;
-    }
-}
-
-#[test]
-fn the_binary_starts_from_the_data_of_the_release() {
-    let queue = [
-        "GET /v1/queues/lasting",
-        "GET /v1/queues/lasting/jobs",
-        "GET /v1/pipelines",
-    ];
-    let election = ["GET /v1/elections/lasting"];
-    for (pattern, requests) in [(QUEUE, &queue[..]), (ELECTION, &election[..])] {
-        for recording in Recording::all(pattern, &SOURCES) {
-            let nodes = start(pattern, &recording);
-            for request in requests {
-                let mut exchange = recording.exchange(request).clone();
-                // Other elections have changed since then.
-                exchange["response"]
-                    .as_object_mut()
-                    .unwrap()
-                    .remove("revision");
-                repeat(nodes.api(1).parse().unwrap(), &exchange, &recording.path);
-            }
-        }
-    }
-}
-
-#[test]
-fn the_binary_serves_the_files_of_the_release_and_continues_from_its_checkpoint() {
-    for recording in Recording::all(QUEUE, &["snapshot"]) {
-        serves_files_and_continues(&recording);
-    }
-}
-
-fn serves_files_and_continues(recording: &Recording) {
-    let nodes = start(QUEUE, recording);
-    let files = Vec::from_iter(recording.exchanges.iter().flat_map(references));
-    assert!(files.len() >= 6, "{files:?}");
-    for file in files {
-        let request = format!("GET /v1/blobs/{}", file["uri"].as_str().unwrap());
-        let (status, content) = send(nodes.api(1).parse().unwrap(), &request, "", b"");
-        let hash = Sha256::digest(content);
-        let hash = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
-        assert_eq!((status, &json!(hash)), (200, &file["sha256"]), "{request}");
-    }
-
-    let blobs = format!("file://{}", nodes.path("blobs"));
-    let script = r#"echo "$(cat "$WORK_INPUT_DIR"/*)" "$(wc -l < "$WORK_CHECKPOINT_DIR/numbers")""#;
-    let mut work = command(&["work", "files", "--stdout", "result", "--blobs", &blobs]);
-    work.args(["--servers", &nodes.servers(), "--", "sh", "-c", script]);
-    let _worker = Server::start("worker", work, nodes.path("worker").into()).unwrap();
-    let job = &recording.exchange("GET /v1/queues/files/jobs")["response"]["items"][1];
-    let request = format!("GET /v1/jobs/{}?wait_ms=50000", job["id"].as_str().unwrap());
-    let (_, job) = send(nodes.api(1).parse().unwrap(), &request, "", b"");
-    let job: Value = serde_json::from_slice(&job).unwrap();
-    assert_eq!(
-        job["result"].as_str().map(str::trim),
-        Some("interrupted 14000"),
-        "{job}"
-    );
-}
-
-/// The run was killed with a completed, a dead, a running and a waiting job in its second stage.
-#[test]
-fn the_binary_continues_a_local_run_of_the_release_without_repeating_completed_jobs() {
-    let source = Path::new(CORPUS).join("0.1.1/local");
-    let read = |path: &Path| std::fs::read_to_string(path).unwrap();
-    let recorded: Value = serde_json::from_str(&read(&source.with_extension("json"))).unwrap();
-    let parent = tempfile::tempdir().unwrap();
-    let (project, calls) = (parent.path().join("project"), parent.path().join("calls"));
-    copy(&source, &project);
-    // A worker refuses a directory that others can write to, and git does not keep the mode.
-    let private = std::fs::Permissions::from_mode(0o700);
-    std::fs::set_permissions(project.join(".quorate/work"), private).unwrap();
-    let run = |args: &[&str]| {
-        let mut command = command(args);
-        command.current_dir(&project).env("CALLS", &calls);
-        expect_exit(0, command).stdout
-    };
-
-    let arguments = recorded["arguments"].as_array().unwrap().iter();
-    run(&Vec::from_iter(arguments.map(|it| it.as_str().unwrap())));
-    let mut called = Vec::from_iter(read(&calls).lines().map(str::to_owned));
-    called.sort();
-    assert_eq!(json!(called), recorded["calls"]);
-    for (name, content) in recorded["files"].as_object().unwrap() {
-        assert_eq!(read(&project.join(name)), content.as_str().unwrap());
-    }
-    let view = run(&["pipeline", "get", "words", "--local", "-o", "json"]);
-    let mut view: Value = serde_json::from_slice(&view).unwrap();
-    // The key gains a hash of `--env`, so that a command with other values does not get these results.
-    view["key"] = view["key"]
-        .as_str()
-        .unwrap()
-        .split_once("-env")
-        .unwrap()
-        .0
-        .into();
-    assert_contains(&view, &recorded["run"], "run");
-}
-
-/// `tests/corpus/prerelease` is the directory of a work queue of commit 9854bab, with one job.
-#[test]
-fn a_directory_from_before_the_release_is_recognized_and_not_changed() {
-    let parent = tempfile::tempdir().unwrap();
-    let (original, dir) = (
-        Path::new(CORPUS).join("prerelease"),
-        parent.path().join("data"),
-    );
-    copy(&original, &dir);
-    let listen = ["--listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0"];
-    for (args, listen) in [
-        (&["serve", QUEUE][..], &listen[..]),
-        (&["serve", ELECTION], &listen),
-        (&["dev"], &listen),
-        (&["cluster", "unsafe-recover", QUEUE], &[]),
-    ] {
-        let mut command = command(args);
-        command.args(listen).arg("--data-dir").arg(&dir);
-        let mut process = Server::start("quorate", command, parent.path().join("log")).unwrap();
-        let error = wait_for("the exit", || process.check().err()).to_string();
-        assert!(error.contains("exit status: 78"), "{args:?}: {error}");
-        assert!(
-            error.contains("tools/migrate-prerelease.py"),
-            "{args:?}: {error}"
-        );
-        assert!(!error.contains("corrupt"), "{args:?}: {error}");
-        std::fs::remove_file(parent.path().join("log")).unwrap();
-
-        let mut diff = std::process::Command::new("diff");
-        diff.arg("-r").args([&original, &dir]);
-        expect_exit(0, diff);
     }
 }

@@ -1,8 +1,9 @@
-//! Loads the tables and the Leases that version 0.1.1 has written, and compares their content with what that version reported.
+//! Loads the tables and the Leases that each release has written, and compares their content with what that release reported.
 //! `tests/upgrade/record_corpus.py` has recorded both.
 
 use crate::contract::bounded;
 use crate::processes::program;
+use futures::future::join_all;
 use quorate_harness::http::Http;
 use quorate_harness::{clean_command, free_ports};
 use quorate_leader_election::Election;
@@ -15,13 +16,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 
-const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../corpus/0.1.1");
+const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../corpus");
+const RELEASES: [&str; 2] = ["0.1.1", "0.1.2"];
 
 /// The lease of the recorded leaders.
 const TTL: Duration = Duration::from_secs(3);
 
-fn read(file: &str) -> String {
-    std::fs::read_to_string(Path::new(CORPUS).join(file)).unwrap()
+fn read(release: &str, file: &str) -> String {
+    std::fs::read_to_string(Path::new(CORPUS).join(release).join(file)).unwrap()
 }
 
 fn parse(text: &str) -> Value {
@@ -46,9 +48,10 @@ fn remove_additions(found: &mut Value, recorded: &Value) {
     }
 }
 
-pub(crate) async fn postgres_with(dump: &str) -> Postgres {
+pub(crate) async fn postgres_with(release: &str, dump: &str) -> Postgres {
     let server = Postgres::new().await;
-    server.sql(&format!("SET ROLE app; {}", read(dump))).await;
+    let statements = format!("SET ROLE app; {}", read(release, dump));
+    server.sql(&statements).await;
     server
 }
 
@@ -66,7 +69,7 @@ async fn set_clock(server: &Postgres, time_ms: u64) {
 }
 
 /// Sends a recorded request, and compares the responses.
-async fn repeat(http: Http, exchange: &Value) {
+async fn repeat(http: Http, release: &str, exchange: &Value) {
     let request = exchange["request"].as_str().unwrap();
     let (method, path) = request.split_once(' ').unwrap();
     let mut headers = vec![("content-type", "application/json")];
@@ -77,14 +80,19 @@ async fn repeat(http: Http, exchange: &Value) {
     let response = http.send(method, path, &headers, body.unwrap_or_default().into());
     let mut found = response.await.ok();
     remove_additions(&mut found, &exchange["response"]);
-    assert_eq!(found, exchange["response"], "{request}");
+    assert_eq!(found, exchange["response"], "{release}: {request}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn a_work_queue_continues_from_the_schema_of_the_release() {
-    let server = postgres_with("work-queue/postgres.sql").await;
-    let mut exchanges = Vec::from_iter(read("work-queue/postgres.jsonl").lines().map(parse));
+    join_all(RELEASES.map(check_work_queue)).await;
+}
+
+async fn check_work_queue(release: &str) {
+    let server = postgres_with(release, "work-queue/postgres.sql").await;
+    let lines = read(release, "work-queue/postgres.jsonl");
+    let mut exchanges: Vec<Value> = lines.lines().map(parse).collect();
     set_clock(&server, exchanges.remove(0)["time_ms"].as_u64().unwrap()).await;
 
     let dir = tempfile::tempdir().unwrap();
@@ -109,15 +117,15 @@ async fn a_work_queue_continues_from_the_schema_of_the_release() {
     .await;
 
     for exchange in &exchanges {
-        bounded(repeat(http, exchange)).await;
+        bounded(repeat(http, release, exchange)).await;
     }
     let rejected = server.sql("SELECT queue FROM quorate.rejected").await;
     assert_eq!(rejected, "wrong name");
 }
 
 /// Compares each election with its recorded description, and then succeeds its leader.
-async fn check_elections(server: &impl Server, descriptions: &str) {
-    let descriptions = parse(&read(descriptions));
+async fn check_elections(server: &impl Server, release: &str, descriptions: &str) {
+    let descriptions = parse(&read(release, descriptions));
     for name in ["held", "released", "revoked"] {
         let recorded = &descriptions[name];
         let mut get = tokio::process::Command::from(clean_command(&program()));
@@ -127,7 +135,7 @@ async fn check_elections(server: &impl Server, descriptions: &str) {
         assert!(output.status.success(), "{output:?}");
         let mut found: Value = serde_json::from_slice(&output.stdout).unwrap();
         remove_additions(&mut found, recorded);
-        assert_eq!(&found, recorded);
+        assert_eq!(&found, recorded, "{release}");
 
         let store = server.store(server.port());
         let stored = store.get(&crate::contract::name(name)).await.unwrap();
@@ -150,18 +158,26 @@ async fn check_elections(server: &impl Server, descriptions: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn elections_continue_from_the_table_of_the_release() {
-    let server = postgres_with("leader-election/postgres.sql").await;
-    check_elections(&server, "leader-election/postgres.json").await;
+    join_all(RELEASES.map(check_table)).await;
+}
+
+async fn check_table(release: &str) {
+    let server = postgres_with(release, "leader-election/postgres.sql").await;
+    check_elections(&server, release, "leader-election/postgres.json").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kubernetes"]
 async fn elections_continue_from_the_leases_of_the_release() {
+    join_all(RELEASES.map(check_leases)).await;
+}
+
+async fn check_leases(release: &str) {
     let server = Kubernetes::new().await;
     // The path of the corpus may contain spaces, which would separate the arguments.
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), read("leader-election/leases.yaml")).unwrap();
+    std::fs::write(file.path(), read(release, "leader-election/leases.yaml")).unwrap();
     let create = format!("create --validate=false -f {}", file.path().display());
     server.kubectl(&create).await.unwrap();
-    check_elections(&server, "leader-election/leases.json").await;
+    check_elections(&server, release, "leader-election/leases.json").await;
 }

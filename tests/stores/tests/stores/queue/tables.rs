@@ -13,7 +13,7 @@ use quorate_work_queue::NodeConfig;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn the_released_tables_work_before_their_upgrade_and_then_equal_new_ones() {
-    let server = postgres_with("work-queue/postgres.sql").await;
+    let server = postgres_with("0.1.1", "work-queue/postgres.sql").await;
     let definitions = async || {
         let dump = server.dump_with("--schema-only --no-privileges").await;
         // PostgreSQL 13 keeps a cast that the newer server of the corpus has added.
