@@ -14,11 +14,12 @@ use crate::film::encode::{self, Encoded};
 use crate::film::join::{self, Parts};
 use crate::film::plan::{Chunk, Plan};
 use crate::film::recipe::Recipe;
-use crate::film::settings::Settings;
+use crate::film::settings::{Package, Settings};
 use crate::film::summary::Summary;
 use crate::film::tracks::Track;
 use crate::film::{extras, plan_film, split};
-use serde::de::DeserializeOwned;
+pub use crate::json::read_json;
+use crate::json::write_json;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,6 +48,18 @@ pub struct Request {
     pub settings: Settings,
     /// The chunk that the demo replaces with invalid data.
     pub spoil: Option<usize>,
+    /// The form that the name of the result demands. It is not among the settings, because they identify the run.
+    pub package: Option<Package>,
+}
+
+impl Request {
+    /// Returns the settings with the demanded form.
+    pub(crate) fn final_settings(&self) -> Settings {
+        Settings {
+            package: self.settings.package.or(self.package),
+            ..self.settings.clone()
+        }
+    }
 }
 
 /// The part of the plan from which an audio item was made. The item can come from an earlier attempt of the split than the
@@ -197,7 +210,8 @@ pub fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
 }
 
 fn split_film(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
-    let Request { settings, spoil } = read_json(&contract.item)?;
+    let request: Request = read_json(&contract.item)?;
+    let settings = request.final_settings();
     let (source, items) = (contract.input()?, contract.items()?);
     let mut plan = plan_film(tools, &source, &settings)?;
     let recipe = Recipe::new(&plan, &settings)?;
@@ -211,13 +225,13 @@ fn split_film(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
         || split::pictures(tools, &source, &mut plan, dir),
     );
     let (tracks, chunk_files) = (tracks?, chunk_files?);
-    if let Some(number) = spoil {
+    if let Some(number) = request.spoil {
         let file = chunk_files.get(number);
         let file =
             file.ok_or_else(|| Failure::unreadable(format!("there is no chunk {number}")))?;
         fs::write(file, "this is no film").map_err(cannot("write", file))?;
     }
-    let mut files = extras::extract(tools, &source, &plan, settings.package(), dir)?;
+    let mut files = extras::extract(tools, &source, &plan, recipe.settings.package(), dir)?;
     let summary = Summary {
         plan,
         recipe,
@@ -399,20 +413,4 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
         }
     }
     Ok((summary, parts))
-}
-
-/// Reads a file that this program wrote.
-pub fn read_json<T: DeserializeOwned>(file: &Path) -> Result<T, Failure> {
-    let bytes = fs::read(file).map_err(cannot("read", file))?;
-    serde_json::from_slice(&bytes).map_err(|error| {
-        Failure::unreadable(format!(
-            "{} is not a job of `transcode`: {error}",
-            file.display()
-        ))
-    })
-}
-
-fn write_json(file: &Path, value: &impl Serialize) -> Result<(), Failure> {
-    let json = serde_json::to_vec(value).map_err(|e| Failure::machine(e.to_string()))?;
-    fs::write(file, json).map_err(cannot("write", file))
 }

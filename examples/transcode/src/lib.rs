@@ -16,6 +16,8 @@ pub mod film;
 pub mod inspect;
 pub mod item;
 pub mod job;
+mod json;
+mod order;
 pub mod report;
 pub mod run;
 pub mod say;

@@ -1,17 +1,15 @@
 //! Transcodes a film with a running queue and running workers. The demo uses the same steps.
 
+pub use crate::order::Order;
+
 use crate::demo::Verdict;
-use crate::destination::Destination;
 use crate::ffmpeg::Tools;
-use crate::ffmpeg::streams::Streams;
 use crate::film::settings::{Package, Settings};
-use crate::film::summary::Summary;
-use crate::film::{recipe, test_film, verify};
-use crate::item::Request;
-use crate::job::start::{self, Film, find_film};
+use crate::film::test_film;
+use crate::job::start;
 use crate::job::watch::FilmProgress;
-use crate::job::{self, baseline, blocking};
-use crate::report::{self, Account, html};
+use crate::job::{self, blocking};
+use crate::report::{self, Account};
 use crate::say::Teller;
 use anyhow::Context as _;
 use quorate_core::runtime::settings::ClientFlags;
@@ -31,20 +29,25 @@ pub(crate) const NO_BLOBS: &str =
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
     /// The result: a file, a directory for a batch, segments or several renditions, or s3://, gs:// or az://BUCKET/NAME;
-    /// for one film, FILM.quorate.mp4 or FILM.quorate in this directory by default
+    /// for one film, FILM.quorate.mp4, FILM.quorate.mkv or FILM.quorate in this directory by default
     #[arg(long, short)]
     pub output: Option<PathBuf>,
     /// The film and its settings
     #[command(flatten)]
     pub task: Task,
     /// The queue that the workers serve, and the name of the pipeline
-    #[arg(long, default_value = "transcode")]
+    #[arg(long, default_value = "transcode", help_heading = "Cluster")]
     pub queue: String,
     /// Start a new run even if a film was transcoded to this place before
     #[arg(long)]
     pub again: bool,
     /// Fail if no job completes for this number of seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 3600,
+        help_heading = "Cluster"
+    )]
     pub patience: u64,
     /// The queue and the blob store of its workers
     #[command(flatten, next_help_heading = "Connection")]
@@ -91,6 +94,14 @@ impl Options {
         })
     }
 
+    /// Checks the film, its settings and the place of its result.
+    pub(crate) async fn order(&self, tools: &Tools) -> anyhow::Result<Order> {
+        match &self.output {
+            Some(output) => Order::new(tools, &self.task, self.film(), output).await,
+            None => Order::with_default_name(tools, &self.task, self.film(), &self.result()).await,
+        }
+    }
+
     /// Returns the queue and the blob store in the settings, which are those of `quorate`.
     pub fn connect(&self) -> anyhow::Result<(Queue, Blobs)> {
         let settings = runtime::Settings::load(Pattern::WorkQueue, &self.client.values)?;
@@ -122,7 +133,7 @@ pub async fn transcode(
         let (tools, target) = (tools.clone(), std::path::absolute(named)?);
         blocking(move || test_film::make(&tools, test_film::SECONDS, &target)).await?;
     }
-    let order = Order::new(tools, &options.task, named, &options.result()).await?;
+    let order = options.order(tools).await?;
     teller.fact(order.source.display());
     let mut place = order.destination.path().as_os_str().to_owned();
     if options.again {
@@ -186,148 +197,4 @@ pub fn show(teller: &Teller, progress: FilmProgress) {
         FilmProgress { running, .. } => format!("{running} running"),
     };
     teller.set_bar(progress.done, progress.jobs, message);
-}
-
-/// Runs all checks of the result in the directory `result`. `settings` are those of the request: the workers write the
-/// summary, so its settings must not decide what the checks accept.
-pub(crate) async fn check(
-    tools: &Tools,
-    source: &Path,
-    result: &Path,
-    summary: &Summary,
-    settings: &Settings,
-) -> anyhow::Result<verify::Verified> {
-    let (tools, source) = (tools.clone(), source.to_owned());
-    let (result, settings) = (result.to_owned(), settings.clone());
-    let mut verified = blocking(move || {
-        verify::verify(
-            &tools,
-            &source,
-            &result,
-            &settings.tracks,
-            settings.accept_damage,
-        )
-    })
-    .await?;
-    verified.checks.extend(summary.quality_checks());
-    if summary.recipe.renditions.len() == 1 {
-        for check in &mut verified.checks {
-            check.rendition.clear();
-        }
-    }
-    Ok(verified)
-}
-
-/// A film whose settings and destination were checked.
-pub struct Order {
-    tools: Tools,
-    /// The absolute path of the source.
-    pub source: PathBuf,
-    /// The payload of the first job.
-    pub request: Request,
-    /// The place of the result.
-    pub destination: Destination,
-    report: Option<PathBuf>,
-}
-
-impl Order {
-    /// Rejects everything that can be known before the film is decoded.
-    pub async fn new(
-        tools: &Tools,
-        task: &Task,
-        film: &Path,
-        output: &Path,
-    ) -> anyhow::Result<Self> {
-        let source = find_film(film)?;
-        let settings = task.settings_for(output);
-        let destination = Destination::open(&source, output, &settings).await?;
-        let report = task.report.as_deref();
-        let report = report.map(|file| destination.check_report(&source, file));
-        let (own, file, wanted) = (tools.clone(), source.clone(), settings.clone());
-        blocking(move || recipe::check(&Streams::read(&own, &file, &wanted.tracks)?, &wanted))
-            .await?;
-        Ok(Self {
-            tools: tools.clone(),
-            source,
-            request: Request {
-                settings,
-                spoil: None,
-            },
-            destination,
-            report: report.transpose()?,
-        })
-    }
-
-    /// Fetches the result of a completed run, compares it with the source, and moves it to its destination. A result
-    /// that fails a check gets another name, so that it does not replace a good one.
-    pub async fn collect(&self, film: &Film, blobs: &Blobs) -> anyhow::Result<Account> {
-        let staging = self.destination.staging()?;
-        let summary = film.fetch(blobs, staging.path()).await?;
-        let mut jobs = film.jobs(None).await?;
-        // The queue may have removed a completed job.
-        if let Some(Ok(id)) = summary.join.as_deref().map(str::parse) {
-            jobs.extend(film.queue.get(id).await.ok());
-        }
-        let settings = &self.request.settings;
-        let verified = check(
-            &self.tools,
-            &self.source,
-            staging.path(),
-            &summary,
-            settings,
-        )
-        .await?;
-        let destination = match verify::all_passed(&verified.checks) {
-            true => self.destination.clone(),
-            false => self.destination.for_failure(&self.source, settings).await?,
-        };
-        Ok(Account {
-            source: self.source.clone(),
-            source_bytes: self.source.metadata()?.len(),
-            film: destination.entry(settings.package()),
-            film_bytes: destination.publish(staging.path()).await?,
-            summary,
-            jobs,
-            checks: verified.checks,
-            checks_s: [verified.source_s, verified.film_s],
-        })
-    }
-
-    /// Prints the jobs, the renditions and the times, and writes the report. With `compare`, it also encodes the film with
-    /// one ffmpeg.
-    pub async fn conclude(
-        &self,
-        teller: &Teller,
-        account: &Account,
-        compare: bool,
-    ) -> anyhow::Result<()> {
-        let summary = &account.summary;
-        if let Some(file) = self.report.clone() {
-            let (tools, account) = (self.tools.clone(), account.clone());
-            blocking(move || html::write(&tools, &account, &file)).await?;
-        }
-        teller.line(format_args!("{}\n", report::jobs(&account.jobs)));
-        teller.line(format_args!("{}\n", report::renditions(summary)));
-        let excerpt = baseline::excerpt_s(summary).map(|it| format!(" (scaled from {it} s)"));
-        let excerpt = excerpt.unwrap_or_default();
-        let mut baselines = Vec::new();
-        for (threads, name) in [(0, "default threads"), (1, "one thread")] {
-            if compare {
-                let (tools, summary, source) =
-                    (self.tools.clone(), summary.clone(), self.source.clone());
-                let seconds =
-                    blocking(move || baseline::measure(&tools, &summary, &source, threads));
-                baselines.push((format!("one ffmpeg, {name}{excerpt}"), seconds.await?));
-            }
-        }
-        teller.line(format_args!("{}\n", report::speed(account, &baselines)));
-        for note in summary.notes() {
-            teller.fact(note);
-        }
-        teller.fact(format_args!("the film: {}", account.film.display()));
-        if let Some(file) = &self.report {
-            teller.fact(format_args!("the report: {}", file.display()));
-        }
-        Ok(())
-    }
 }

@@ -1,14 +1,16 @@
 //! Decides whether a film needs work, and finds the failures that can be known without decoding it.
 
-use super::file::{File, short_hash, shown};
-use super::output::Slot;
+use super::earlier::{Former, Naming};
+use super::file::{Content, File, short_hash, shown};
+use super::output::{Place, Slot};
 use super::record::{self, Files, Record};
-use super::scan::Source;
 use super::tally::{Row, State};
-use super::{Batch, names};
-use crate::ffmpeg::streams;
-use crate::film::recipe;
+use super::{Batch, renew, sameness};
+use crate::ffmpeg::streams::{self, Streams};
+use crate::film::cause::Cause;
 use crate::film::segments::{MANIFEST, MASTER};
+use crate::film::settings::Package;
+use crate::film::{losses, recipe};
 use crate::job::blocking;
 use anyhow::{Context as _, bail, ensure};
 use std::path::Path;
@@ -23,11 +25,13 @@ pub(super) struct Task<'a> {
     /// The number of its row.
     pub(super) at: usize,
     pub(super) source: &'a File,
-    pub(super) good: Slot,
-    pub(super) failed: Slot,
+    /// The usual place of its result, and perhaps one for Matroska.
+    pub(super) places: Vec<Place>,
     /// Identifies this encoding of the film. It is the same for a command that continues it.
     pub(super) key: String,
     pub(super) extent: Option<Extent>,
+    /// A result that only needs its tags.
+    pub(super) to_renew: Option<Slot>,
 }
 
 /// The length of a film and the pixels of a frame, as its header states them.
@@ -37,121 +41,247 @@ pub(super) struct Extent {
     pixels: f64,
 }
 
+impl Task<'_> {
+    /// Returns the place for a result in this form.
+    pub(super) fn place(&self, package: Package) -> &Place {
+        &self.places[self.position(package)]
+    }
+
+    /// A directory is the place for each form.
+    fn position(&self, package: Package) -> usize {
+        let position = self
+            .places
+            .iter()
+            .position(|place| place.package == package);
+        position.unwrap_or(0)
+    }
+}
+
 impl Batch<'_> {
+    /// Completes the row of a film, and returns its task if it needs work.
     pub(super) async fn decide<'a>(
         &self,
         at: usize,
-        source: &'a Source,
-    ) -> (Row, Option<Task<'a>>) {
-        let [good, failed] = self
-            .output
-            .slots(&names::result(&source.name, &self.settings));
-        let result = shown(&self.output.root().join(&good.name));
+        source: &'a File,
+        naming: &Naming,
+        row: &mut Row,
+    ) -> Option<Task<'a>> {
+        let stem = match &naming.stem {
+            Ok(stem) => stem,
+            Err(reason) => {
+                row.state = State::Failed(reason.clone());
+                return None;
+            }
+        };
         let mut task = Task {
             at,
-            source: &source.file,
-            good,
-            failed,
-            key: self.key_prefix(source),
+            source,
+            places: self.output.places(stem),
+            key: self.key_prefix(stem),
             extent: None,
+            to_renew: None,
         };
-        let state = match &source.problem {
-            Some(problem) => State::Failed(problem.clone()),
-            None => (self.examine(&mut task).await).unwrap_or_else(|it| State::failed(&it)),
-        };
-        let pixel_seconds = task.extent.map(|it| it.length_s * it.pixels);
-        let task = matches!(state, State::Waiting(_)).then_some(task);
-        let row = Row {
-            source: shown(&source.file.location()),
-            result,
-            bytes: source.file.size().unwrap_or(0),
-            pixel_seconds,
-            state,
-        };
-        (row, task)
+        let state = self.examine(&mut task, naming.former.as_ref(), row).await;
+        row.state = state.unwrap_or_else(|error| State::failed(&error));
+        row.pixel_seconds = task.extent.map(|extent| extent.length_s * extent.pixels);
+        matches!(row.state, State::Waiting(_)).then_some(task)
     }
 
     /// Returns the start of each [`Task::key`] of a film.
-    pub(super) fn key_prefix(&self, source: &Source) -> String {
-        let name = names::result(&source.name, &self.settings);
+    pub(super) fn key_prefix(&self, stem: &Path) -> String {
+        let name = &self.output.places(stem)[0].good.name;
         short_hash(name.as_os_str().as_encoded_bytes())[..PREFIX].to_owned()
     }
 
     /// Completes the task, and returns the state of its film.
-    async fn examine(&self, task: &mut Task<'_>) -> anyhow::Result<State> {
-        ensure!(task.source.size()? > 0, "the file is empty");
-        let good = self.output.load(&task.good).await?;
-        let state = self.compare(task, good.as_ref()).await?;
-        if let State::Unchanged(_) = state {
-            return Ok(state);
-        }
-        let (mut failed, again) = (
-            self.output.load(&task.failed).await?,
-            self.options.one.again,
+    async fn examine(
+        &self,
+        task: &mut Task<'_>,
+        former: Option<&Former>,
+        row: &mut Row,
+    ) -> anyhow::Result<State> {
+        ensure!(
+            task.source.size()? > 0,
+            Cause::Unreadable.refusal("it is empty")
         );
-        if let Some(failed) = failed.as_mut().filter(|it| it.holds_for(&self.settings))
-            && let (Err(reason), false) = (&failed.outcome, again || self.options.retry)
-            && task.source.has(&mut failed.content).await?
+        let mut good_slots: Vec<Slot> =
+            task.places.iter().map(|place| place.good.clone()).collect();
+        if let Some(former) = former
+            && self.follow(task, former).await?
         {
-            bail!("{reason}\nAn earlier run found this; --retry encodes the film again.");
+            row.moved_from = Some(shown(&self.output.as_named(&former.slot)));
+            if self.options.dry_run {
+                good_slots[task.position(former.record.package())] = former.slot.clone();
+            }
         }
-        task.key += &short_hash(&serde_json::to_vec(&(
-            record::essence(&self.settings),
-            [good, failed].map(|it| it.map_or(0, |it| it.generation)),
-        ))?);
+        let mut results = Vec::new();
+        for (place, slot) in task.places.iter().zip(&good_slots) {
+            let record = self.output.load(slot).await?;
+            match self.compare(task.source, slot, record.as_ref()).await {
+                Ok(State::Unchanged(facts)) => {
+                    self.name_result(row, place);
+                    if !(self.options.renew && facts.lacks_tags) {
+                        return Ok(State::Unchanged(facts));
+                    }
+                    row.missing_tracks = Some(facts.missing_tracks);
+                    task.to_renew = Some(place.good.clone());
+                    return Ok(State::Waiting("only the tags"));
+                }
+                state => results.push((record, state)),
+            }
+        }
+        // The header does not show the overlapping cues for which an earlier command has chosen Matroska.
+        let was_chosen = |record: &Record| record.settings.package.is_none();
+        let had_matroska = results
+            .get(1)
+            .is_some_and(|(record, _)| record.as_ref().is_some_and(was_chosen));
+        let mut package = if had_matroska {
+            Package::Mkv
+        } else {
+            self.settings.package()
+        };
+        self.name_result(row, task.place(package));
+        let failures = self.check_earlier_failures(task, row).await?;
+        let generations = results.iter().flat_map(|(record, _)| record);
+        let generation = generations.fold(0, |all, record| all ^ record.generation);
+        let identity = (record::essence(&self.settings), [generation, failures]);
+        task.key += &short_hash(&serde_json::to_vec(&identity)?);
         if let File::Local(path) = task.source {
             std::fs::File::open(path).context("cannot read it")?;
-            task.extent = self.probe(path).await?;
+            let (streams, extent) = self.read_header(path).await?;
+            task.extent = extent;
+            row.missing_tracks = Some(streams.missing_tracks.clone());
+            recipe::check(&streams, &self.settings)?;
+            if !had_matroska || streams.subtitles.is_empty() {
+                package = losses::package(&streams, &self.settings);
+            }
         }
-        Ok(state)
+        self.name_result(row, task.place(package));
+        results.swap_remove(task.position(package)).1
+    }
+
+    pub(super) fn name_result(&self, row: &mut Row, place: &Place) {
+        row.result = shown(&self.output.as_named(&place.good));
+    }
+
+    /// Moves the result that a renamed source had before, if it is unedited and its new name is free. Returns whether it moves.
+    async fn follow(&self, task: &Task<'_>, former: &Former) -> anyhow::Result<bool> {
+        let target = &task.place(former.record.package()).good;
+        let mut record = former.record.clone();
+        let own = record
+            .own(&self.output.existing(&former.slot.name).await?)
+            .await?;
+        let taken = self.output.existing(&target.name).await?;
+        if !record.is_whole(&own) || taken.keys().any(|name| own.contains_key(name)) {
+            return Ok(false);
+        }
+        if !self.options.dry_run {
+            record.source = task.source.location().to_string_lossy().into_owned();
+            self.output.rename(&former.slot, target, &record).await?;
+        }
+        Ok(true)
+    }
+
+    /// Fails with the reason of an earlier failure that would repeat. Otherwise returns the generation of the failures.
+    async fn check_earlier_failures(&self, task: &Task<'_>, row: &mut Row) -> anyhow::Result<u32> {
+        let may_skip = !self.options.one.again && !self.options.retry;
+        let mut generation = 0;
+        for place in &task.places {
+            let Some(failed) = self.output.load(&place.failed).await? else {
+                continue;
+            };
+            if let Some(reason) = failed.failure_with(&self.settings).filter(|_| may_skip)
+                && task.source.has(&mut failed.content.clone()).await?
+            {
+                row.failed_result =
+                    (!failed.files.is_empty()).then(|| self.output.as_named(&place.failed));
+                bail!("{reason}");
+            }
+            generation ^= failed.generation;
+        }
+        Ok(generation)
     }
 
     /// Compares the source, the settings and the result with their record.
-    async fn compare(&self, task: &Task<'_>, stored: Option<&Record>) -> anyhow::Result<State> {
-        let existing = self.output.existing(&task.good.name).await?;
+    async fn compare(
+        &self,
+        source: &File,
+        slot: &Slot,
+        stored: Option<&Record>,
+    ) -> anyhow::Result<State> {
+        let existing = self.output.existing(&slot.name).await?;
         let Some(mut record) = stored.cloned() else {
             record::check_replaceable(None, &Files::new(), &existing, is_usual)?;
             return Ok(State::Waiting("new"));
         };
         let own = record.own(&existing).await?;
         record::check_replaceable(stored, &own, &existing, |it| record.files.contains_key(it))?;
-        let location = task.source.location().to_string_lossy().into_owned();
+        let location = source.location().to_string_lossy().into_owned();
         if own.is_empty() {
             return Ok(State::Waiting("the result is missing"));
         }
-        if !task.source.has(&mut record.content).await? {
+        if !source.has(&mut record.content).await? {
             // Each card of a camera has the same names.
             ensure!(
                 record.source == location,
-                "{} is the result of another film, {}; move or delete it, or use another --output",
-                shown(&self.output.root().join(&task.good.name)),
-                shown(record.source.as_ref())
+                Cause::NameTaken.refusal(format_args!(
+                    "{} is the result of another film, {}, which needs its own --output",
+                    shown(&self.output.as_named(slot)),
+                    shown(record.source.as_ref())
+                ))
             );
             return Ok(State::Waiting("the source has changed"));
         }
         record.source = location;
+        let state = self
+            .compare_request(source, &mut record, &own, &existing)
+            .await?;
         if Some(&record) != stored && !self.options.dry_run {
-            // The new versions only spare the next command from reading the files again.
-            let _best_effort = self.output.store(&task.good, &record).await;
+            // The changes only spare the next command from reading the files again.
+            let _best_effort = self.output.store(slot, &record).await;
         }
+        Ok(state)
+    }
+
+    /// Returns the state of a film whose source is that of its record.
+    async fn compare_request(
+        &self,
+        source: &File,
+        record: &mut Record,
+        own: &Files<Content>,
+        existing: &Files<File>,
+    ) -> anyhow::Result<State> {
+        if self.options.one.again {
+            return Ok(State::Waiting("--again"));
+        }
+        if !record.is_whole(own) {
+            return Ok(State::Waiting("the result is incomplete"));
+        }
+        renew::upgrade(self.tools, record, source, existing).await?;
+        let is_remote = matches!(source, File::Object(..)) && !self.options.dry_run;
+        let scratch = is_remote.then(|| self.output.scratch()).transpose()?;
+        let scratch = scratch.as_ref().map(tempfile::TempDir::path);
+        let holds = sameness::holds(self.tools, record, source, &self.settings, scratch).await?;
         Ok(match &record.outcome {
-            _ if self.options.one.again => State::Waiting("--again"),
-            _ if !record.holds_for(&self.settings) => State::Waiting("the options have changed"),
-            Ok(facts) if record.is_whole(&own) => State::Unchanged(facts.clone()),
-            _ => State::Waiting("the result is incomplete"),
+            Ok(facts) if holds => State::Unchanged(facts.clone()),
+            _ => State::Waiting("the options have changed"),
         })
     }
 
-    /// Fails if the header of a film shows that it cannot be transcoded.
-    pub(super) async fn probe(&self, film: &Path) -> anyhow::Result<Option<Extent>> {
-        let (tools, film, settings) = (self.tools.clone(), film.to_owned(), self.settings.clone());
-        blocking(move || {
-            let (streams, length_s) = streams::with_duration_s(&tools, &film, &settings.tracks)?;
-            let pixels = f64::from(streams.video.width) * f64::from(streams.video.height);
-            recipe::check(&streams, &settings)
-                .map(|()| length_s.map(|length_s| Extent { length_s, pixels }))
-        })
-        .await
+    pub(super) async fn read_header(
+        &self,
+        film: &Path,
+    ) -> anyhow::Result<(Streams, Option<Extent>)> {
+        let tools = self.tools.clone();
+        let film = film.to_owned();
+        let tracks = self.settings.tracks.clone();
+        let (streams, length_s) =
+            blocking(move || streams::with_duration_s(&tools, &film, &tracks)).await?;
+        let pixels = f64::from(streams.video.width) * f64::from(streams.video.height);
+        Ok((
+            streams,
+            length_s.map(|length_s| Extent { length_s, pixels }),
+        ))
     }
 }
 

@@ -8,6 +8,7 @@ use quorate_work_queue::{BlobEntry, Blobs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::path::{Component, Path, PathBuf};
+use std::time::SystemTime;
 
 #[derive(Clone, Debug)]
 pub(super) enum File {
@@ -42,6 +43,42 @@ impl File {
             }
             Self::Object(_, entry) => Ok(entry.size),
         }
+    }
+
+    pub(super) fn modified(&self) -> anyhow::Result<SystemTime> {
+        match self {
+            Self::Local(path) => {
+                let time = path.metadata().and_then(|metadata| metadata.modified());
+                time.with_context(|| self.unreadable())
+            }
+            Self::Object(_, entry) => Ok(entry.modified),
+        }
+    }
+
+    /// Returns the path of a film. One in a bucket is first copied to `dir`.
+    pub(super) async fn on_disk(&self, dir: &Path) -> anyhow::Result<PathBuf> {
+        let Self::Object(_, entry) = self else {
+            return Ok(self.location());
+        };
+        let extension = Path::new(&entry.name).extension().unwrap_or_default();
+        let copy = dir.join("source").with_extension(extension);
+        self.copy_to(&copy).await?;
+        Ok(copy)
+    }
+
+    pub(super) async fn copy_to(&self, copy: &Path) -> anyhow::Result<()> {
+        let failed = || format!("cannot write {}", shown(copy));
+        let mut target = std::fs::File::create(copy).with_context(failed)?;
+        match self {
+            Self::Local(path) => {
+                let mut file = std::fs::File::open(path).with_context(|| self.unreadable())?;
+                blocking(move || std::io::copy(&mut file, &mut target))
+                    .await
+                    .with_context(failed)?;
+            }
+            Self::Object(bucket, entry) => _ = bucket.copy_entry(entry, target).await?,
+        }
+        Ok(())
     }
 
     /// Returns a text that each later change of the file changes too, if there is one.
@@ -122,6 +159,14 @@ pub(super) fn resolve(path: &Path) -> std::io::Result<PathBuf> {
         }
     }
     Ok(real.canonicalize().unwrap_or(real))
+}
+
+/// Returns the absolute path with its links. A URL stays as it is.
+pub(super) fn as_named(path: &Path) -> std::io::Result<PathBuf> {
+    match bucket_url(path) {
+        Some(url) => Ok(url.into()),
+        None => std::path::absolute(path),
+    }
 }
 
 /// Returns a path from the current directory, if it is below that.

@@ -3,22 +3,23 @@
 use super::decide::Task;
 use super::engine::Engine;
 use super::file::{Content, File, shown};
+use super::output::Place;
 use super::record::Record;
 use super::tally::{Facts, State};
 use super::{Batch, is_refusal, local, refusal};
 use crate::destination::check_directory;
+use crate::film::cause::Cause;
 use crate::film::plan::CHUNK_SECONDS;
-use crate::film::recipe;
 use crate::film::summary::Summary;
 use crate::film::verify::{self, Check};
 use crate::item::Request;
 use crate::job::history;
 use crate::job::start::Film;
-use crate::run;
+use crate::order;
 use anyhow::Context as _;
 use quorate_work_queue::{BlobError, State as JobState};
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 impl Batch<'_> {
@@ -28,6 +29,12 @@ impl Batch<'_> {
         engine: &Engine<'_>,
         task: &Task<'_>,
     ) -> anyhow::Result<()> {
+        if let Some(slot) = &task.to_renew {
+            let outcome = Box::pin(self.renew(task, slot)).await;
+            let state = outcome.map_or_else(|error| State::failed(&error), State::Renewed);
+            self.screen.end(task.at, state);
+            return Ok(());
+        }
         let (mut film, mut _room) = (None, None);
         let outcome = Box::pin(async {
             _room = engine.reserve(&task.key, task.source.size()?).await?;
@@ -52,9 +59,9 @@ impl Batch<'_> {
         self.screen.step(task.at, "copying");
         let (download, staging) = (self.output.scratch()?, self.output.scratch()?);
         let version = task.source.version();
-        let source = self.on_disk(task.source, download.path()).await?;
+        let source = task.source.on_disk(download.path()).await?;
         check_directory(&source, staging.path())?;
-        if let Some(dir) = self.output.nearest_directory(&task.good) {
+        if let Some(dir) = self.output.nearest_directory(&task.places[0].good) {
             check_directory(&source, &dir)?;
         }
         let tools = self.tools.clone().with_scratch(download.path());
@@ -78,7 +85,7 @@ impl Batch<'_> {
             let checks = match self.options.skips_checks {
                 true => Vec::new(),
                 false => {
-                    run::check(&tools, &source, staging.path(), &summary, &self.settings)
+                    order::check(&tools, &source, staging.path(), &summary, &self.settings)
                         .await?
                         .checks
                 }
@@ -98,7 +105,13 @@ impl Batch<'_> {
                     .deliver(task, content, (&summary, &checks), staging.path())
                     .await;
             }
-            Ok((_, checks)) => (failed_checks(&checks), Some(staging.path())),
+            Ok((summary, checks)) => {
+                let place = task.place(summary.recipe.settings.package());
+                (
+                    Cause::FailedCheck.reason(failed_checks(&checks)),
+                    Some((place, staging.path())),
+                )
+            }
             Err(error) if is_refusal(&error) => {
                 // The error names the run and its jobs, which are about to be removed.
                 let dead = film.jobs(Some(JobState::Dead)).await.unwrap_or_default();
@@ -119,7 +132,11 @@ impl Batch<'_> {
         if self.options.local && settings.chunk_seconds.is_none() {
             let extent = match task.source {
                 File::Local(_) => task.extent,
-                File::Object(..) => self.probe(source).await.unwrap_or_default(),
+                File::Object(..) => self
+                    .read_header(source)
+                    .await
+                    .ok()
+                    .and_then(|(_, extent)| extent),
             };
             let seconds = extent.map(|it| (it.length_s / local::cores() as f64).ceil());
             settings.chunk_seconds =
@@ -127,21 +144,8 @@ impl Batch<'_> {
         }
         Request {
             settings,
-            spoil: None,
+            ..Request::default()
         }
-    }
-
-    /// Returns the path of a source. One in a bucket is copied to `dir`, because the checks read it.
-    async fn on_disk(&self, source: &File, dir: &Path) -> anyhow::Result<PathBuf> {
-        let File::Object(bucket, entry) = source else {
-            return Ok(source.location());
-        };
-        let extension = Path::new(&entry.name).extension().unwrap_or_default();
-        let copy = dir.join("source").with_extension(extension);
-        let file = std::fs::File::create(&copy)
-            .with_context(|| format!("cannot write {}", shown(&copy)))?;
-        bucket.copy_entry(entry, file).await?;
-        Ok(copy)
     }
 
     async fn deliver(
@@ -151,29 +155,53 @@ impl Batch<'_> {
         (summary, checks): (&Summary, &[Check]),
         dir: &Path,
     ) -> anyhow::Result<Facts> {
-        let sizes = dir.read_dir()?.map(|it| anyhow::Ok(it?.metadata()?.len()));
-        let facts = Facts::new(summary, checks, sizes.sum::<anyhow::Result<u64>>()?);
+        let facts = Facts::new(summary, checks, size_of(dir)?);
+        let package = summary.recipe.settings.package();
+        let place = task.place(package);
         let mut settings = self.settings.clone();
-        settings.tracks.drop = recipe::lost_properties(&summary.plan.streams, &settings);
         settings.accept_damage = verify::accepts_damage(checks);
-        let record = Record::new(task.source, content, settings, Ok(facts.clone()));
-        self.output.deliver(&task.good, record, dir).await?;
-        if let Err(error) = self.output.remove(&task.failed).await {
-            self.screen.line(format_args!(
-                "An earlier result that failed stays: {error:#}"
-            ));
+        let mut record = Record::new(task.source, content, settings, Ok(facts.clone()));
+        record.package = Some(package);
+        order::set_file_times(dir, package, task.source.modified()?)?;
+        self.screen
+            .update(task.at, |row| self.name_result(row, place));
+        self.output.deliver(&place.good, record, dir).await?;
+        if let Err(error) = self.remove_outdated(task, place).await {
+            self.screen
+                .line(format_args!("An earlier result stays: {error:#}"));
         }
         Ok(facts)
     }
 
-    /// Records a failure that the film causes, so that the next command does not encode it again. Keeps the files in `result`, and
-    /// returns the reason with their place.
+    /// Removes the failures of a film that now has a good result, and a result that an earlier command gave the other container.
+    async fn remove_outdated(&self, task: &Task<'_>, current: &Place) -> anyhow::Result<()> {
+        let location = task.source.location();
+        let is_replaced = |record: Record| {
+            record.settings.package.is_none() && record.source == location.to_string_lossy()
+        };
+        for place in &task.places {
+            self.output.remove(&place.failed).await?;
+            if place.package != current.package
+                && self
+                    .output
+                    .load(&place.good)
+                    .await?
+                    .is_some_and(is_replaced)
+            {
+                self.output.remove(&place.good).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a failure that the film causes, so that the next command does not encode it again. Keeps the files of a `result`
+    /// that has failed a check, and returns the reason.
     async fn remember(
         &self,
         task: &Task<'_>,
         content: Content,
         mut reason: String,
-        result: Option<&Path>,
+        result: Option<(&Place, &Path)>,
     ) -> anyhow::Result<String> {
         let record = Record::new(
             task.source,
@@ -181,21 +209,36 @@ impl Batch<'_> {
             self.settings.clone(),
             Err(reason.clone()),
         );
-        if let Some(dir) = result {
-            let place = shown(&self.output.root().join(&task.failed.name));
-            match self.output.deliver(&task.failed, record.clone(), dir).await {
-                Ok(()) => return Ok(format!("{reason}\nThe result is kept as {place}.")),
+        if let Some((place, dir)) = result {
+            match self
+                .output
+                .deliver(&place.failed, record.clone(), dir)
+                .await
+            {
+                Ok(()) => {
+                    let kept = self.output.as_named(&place.failed);
+                    self.screen
+                        .update(task.at, |row| row.failed_result = Some(kept));
+                    return Ok(reason);
+                }
                 Err(error) => reason += &format!("\nThe result cannot be kept: {error:#}"),
             }
         }
         let nothing = self.output.scratch()?;
         let recorded = self
             .output
-            .deliver(&task.failed, record, nothing.path())
+            .deliver(&task.places[0].failed, record, nothing.path())
             .await;
         recorded.context(reason.clone())?;
         Ok(reason)
     }
+}
+
+/// Returns the size of the files in a directory.
+pub(super) fn size_of(dir: &Path) -> anyhow::Result<u64> {
+    dir.read_dir()?
+        .map(|entry| Ok(entry?.metadata()?.len()))
+        .sum()
 }
 
 /// Replaces the advice of `--again`, which would repeat all films. Only a new run helps against a lost file.
@@ -215,13 +258,13 @@ fn unfetched(error: anyhow::Error, dir: &Path) -> anyhow::Error {
     }
 }
 
-fn failed_checks(checks: &[Check]) -> String {
+pub(super) fn failed_checks(checks: &[Check]) -> String {
     let failed = checks
         .iter()
         .filter(|it| it.passed == Some(false))
         .map(|it| {
             let name = format!("{} {}", it.name, it.rendition);
-            format!("the check `{}` failed: {}", name.trim_end(), it.seen)
+            format!("`{}`: {}", name.trim_end(), it.seen)
         });
     Vec::from_iter(failed).join("\n")
 }

@@ -1,10 +1,12 @@
 //! `transcode run` for many films. The result of each film has a record in the output, so the same command can be repeated at
 //! any time, and does only what is missing.
 //!
-//! The command finds the films (`scan`), names their results (`names`), and decides which need work (`decide`). Each of those
+//! The command finds the films (`scan`), names their results (`names`, `earlier`), and decides which need work (`decide`). Each of those
 //! becomes one run (`film`) on a cluster or in this process (`engine`), and is delivered to the `output`.
 
+mod command;
 mod decide;
+mod earlier;
 mod engine;
 mod file;
 mod film;
@@ -13,10 +15,13 @@ mod names;
 mod options;
 mod output;
 mod record;
+mod renew;
+mod sameness;
 pub(crate) mod scan;
 mod screen;
 mod single;
 mod space;
+pub(crate) mod summary;
 pub(crate) mod tally;
 
 pub use options::Options;
@@ -26,12 +31,14 @@ use crate::ffmpeg::{self, Failure, Tools};
 use crate::film::recipe;
 use crate::film::settings::Settings;
 use crate::{report, say};
+use command::Command;
 use decide::Task;
+use earlier::Naming;
 use engine::Engine;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use local::Local;
 use output::Output;
-use scan::Source;
+use scan::Found;
 use screen::Screen;
 use std::time::{Duration, Instant};
 use tally::{Row, Tally};
@@ -63,7 +70,6 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
     let mut output = Output::open(options.directory()?, &settings)?;
     let found = scan::scan(&options.inputs(), output.root()).await?;
     names::check_apart(&found, output.root(), &settings)?;
-    names::check_distinct(&found.sources, &settings, false)?;
     let report = options.one.task.report.as_deref();
     let mut cluster = None;
     if !options.dry_run {
@@ -71,7 +77,6 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
             cluster = Some(Engine::connect(&options.one).await?);
         }
         output.claim().await?;
-        names::check_distinct(&found.sources, &settings, output.ignores_case())?;
         report.map(report::batch::check).transpose()?;
     }
     found.notes().for_each(say::line);
@@ -82,11 +87,15 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
         output,
         screen: Screen::new(found.sources.len(), options.dry_run),
     };
-    let tasks = batch.decide_all(&found.sources).await;
+    let namings = batch.name_all(&found).await?;
+    let tasks = batch.decide_all(&found, &namings).await;
+    if options.dry_run || !tasks.is_empty() {
+        batch.screen.warn();
+    }
     let worked = match cluster {
         _ if options.dry_run => Ok(()),
         Some(engine) => batch.work(&engine, tasks).await,
-        None => batch.work_locally(&found.sources, tasks).await,
+        None => batch.work_locally(&found, &namings, tasks).await,
     };
     let tally = Tally {
         rows: batch.screen.finish(),
@@ -94,10 +103,13 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
         took: began.elapsed(),
     };
     if options.dry_run {
+        if let Some(renewal) = summary::renewal(&tally.rows, &Command::of_user()) {
+            say::line(format_args!("\n{renewal}"));
+        }
         say::line(tally.forecast());
         return Ok(Verdict::Passed);
     }
-    say::line(tally.summary());
+    say::line(summary::text(&tally, options, &Command::of_user()));
     if let Some(file) = report {
         report::batch::write(&tally, &batch.settings, file)?;
     }
@@ -110,9 +122,13 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
 
 impl Batch<'_> {
     /// Adds each film to the screen, and returns those that need work.
-    async fn decide_all<'a>(&self, sources: &'a [Source]) -> Vec<Task<'a>> {
-        let decisions =
-            stream::iter(sources.iter().enumerate()).map(|(at, it)| self.decide(at, it));
+    async fn decide_all<'a>(&self, found: &'a Found, namings: &[Naming]) -> Vec<Task<'a>> {
+        let films = found.sources.iter().zip(namings).enumerate();
+        let decisions = stream::iter(films).map(async |(at, (source, naming))| {
+            let mut row = Row::new(found.as_named(source), source.file.size().unwrap_or(0));
+            let task = self.decide(at, &source.file, naming, &mut row).await;
+            (row, task)
+        });
         let mut decisions = decisions.buffered(decide::AT_ONCE);
         let mut tasks = Vec::new();
         while let Some((row, task)) = decisions.next().await {
@@ -124,7 +140,8 @@ impl Batch<'_> {
 
     async fn work_locally(
         &self,
-        sources: &[Source],
+        found: &Found,
+        namings: &[Naming],
         mut tasks: Vec<Task<'_>>,
     ) -> anyhow::Result<()> {
         let dir = local::directory(self.output.root())?;
@@ -132,13 +149,12 @@ impl Batch<'_> {
             return Ok(());
         }
         // A film that cannot be examined now, perhaps in an unreadable directory, may need its chunks later.
-        let failed = sources
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| self.screen.has_failed(*at));
-        let undecided = failed.map(|(_, it)| match it.problem {
-            Some(_) => String::new(),
-            None => self.key_prefix(it),
+        let films = found.sources.iter().zip(namings).enumerate();
+        let failed = films.filter(|(at, _)| self.screen.has_failed(*at));
+        let undecided = failed.map(|(_, (source, naming))| match &naming.stem {
+            Ok(stem) => self.key_prefix(stem),
+            Err(_) if source.problem.is_some() => String::new(),
+            Err(_) => self.key_prefix(&names::short_stem(&source.name)),
         });
         let undecided = Vec::from_iter(undecided);
         let is_wanted = |key: &str| match tasks

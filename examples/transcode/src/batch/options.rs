@@ -32,6 +32,9 @@ pub struct Options {
     /// In a batch, encode the films again that were found damaged or failed a check
     #[arg(long)]
     pub(crate) retry: bool,
+    /// Give the results of version 0.1.2 the tags from which galleries read the time, place and camera, without encoding
+    #[arg(long)]
+    pub(crate) renew: bool,
     /// The films of a batch that are in progress at a time; by default 4, or with --local 2 to 8 for the number of cores
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) at_once: Option<u16>,

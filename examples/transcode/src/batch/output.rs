@@ -7,13 +7,15 @@ use super::file::{self, File, short_hash, shown};
 use super::local;
 use super::record::{self, Files, Record};
 use crate::destination::{failure_path, in_rounds, media_type};
-use crate::film::settings::Settings;
+use crate::film::settings::{Package, Settings};
 use crate::job::blocking;
+use crate::run::default_output;
 use anyhow::{Context as _, bail, ensure};
 use futures::TryStreamExt as _;
 use quorate_work_queue::{Blob, BlobError, Blobs};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -26,6 +28,8 @@ const RECORD_BYTES_MAX: u64 = 256 << 20;
 pub(super) struct Output {
     /// The absolute path without links, or the URL.
     root: PathBuf,
+    /// The same place as the user has named it.
+    named: PathBuf,
     bucket: Option<Blobs>,
     settings: Settings,
     /// The directory for films that are being checked, and its lock.
@@ -38,7 +42,16 @@ pub(super) struct Slot {
     /// Its path below the output.
     pub(super) name: PathBuf,
     /// That of its record.
-    record: String,
+    pub(super) record: String,
+}
+
+/// The places of a film's result in one form.
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub(super) package: Package,
+    pub(super) good: Slot,
+    /// For a result that has failed a check, and for the record of any failure.
+    pub(super) failed: Slot,
 }
 
 impl Output {
@@ -51,6 +64,7 @@ impl Output {
         );
         Ok(Self {
             root: file::resolve(path)?,
+            named: file::as_named(path)?,
             bucket: url.map(Blobs::open).transpose()?,
             settings: settings.clone(),
             staging: None,
@@ -86,7 +100,12 @@ impl Output {
         &self.root
     }
 
-    /// Whether a claimed output takes names that differ in case for one name, as macOS and FAT do.
+    /// Returns the path of a result as the user would write it.
+    pub(super) fn as_named(&self, slot: &Slot) -> PathBuf {
+        self.named.join(&slot.name)
+    }
+
+    /// Whether an existing output takes names that differ in case for one name, as macOS and FAT do.
     pub(super) fn ignores_case(&self) -> bool {
         self.bucket.is_none() && self.root.join(RECORDS.to_uppercase()).exists()
     }
@@ -97,17 +116,35 @@ impl Output {
         tempfile::tempdir_in(dir).with_context(|| format!("cannot write to {}", shown(dir)))
     }
 
-    /// Returns the places for a good result with this name, and for one that has failed.
-    pub(super) fn slots(&self, name: &Path) -> [Slot; 2] {
-        let hash = short_hash(name.as_os_str().as_encoded_bytes());
-        [
-            (name.to_owned(), ""),
-            (failure_path(name, &self.settings), ".failed"),
-        ]
-        .map(|(name, suffix)| Slot {
-            name,
-            record: format!("{RECORDS}/{hash}{suffix}.json"),
-        })
+    /// Returns the place of the result with this stem, and then that in Matroska if the film decides the name of a file.
+    pub(super) fn places(&self, stem: &Path) -> Vec<Place> {
+        let place = |package| {
+            let settings = self.settings.with_package(package);
+            let name = default_output(stem, &settings);
+            let hash = short_hash(name.as_os_str().as_encoded_bytes());
+            let slot = |name, suffix| Slot {
+                name,
+                record: format!("{RECORDS}/{hash}{suffix}.json"),
+            };
+            Place {
+                package,
+                failed: slot(failure_path(&name, &settings), ".failed"),
+                good: slot(name, ""),
+            }
+        };
+        let has_choice = self.settings.package.is_none() && !self.settings.is_directory();
+        let packages = [self.settings.package()].into_iter();
+        packages
+            .chain(has_choice.then_some(Package::Mkv))
+            .map(place)
+            .collect()
+    }
+
+    /// Returns the names of the records of all good results.
+    pub(super) async fn records(&self) -> anyhow::Result<BTreeSet<String>> {
+        let names = self.files_in(RECORDS.as_ref()).await?.into_keys();
+        let names = names.filter(|name| name.split_once('.').is_some_and(|(_, end)| end == "json"));
+        Ok(names.map(|name| format!("{RECORDS}/{name}")).collect())
     }
 
     /// Returns the existing directory in which the delivery of a result will create something.
@@ -118,17 +155,16 @@ impl Output {
 
     /// Returns the files at the place of a result.
     pub(super) async fn existing(&self, name: &Path) -> anyhow::Result<Files<File>> {
-        let Some(bucket) = self
-            .bucket
-            .as_ref()
-            .filter(|_| self.settings.is_directory())
-        else {
-            return match self.settings.is_directory() {
-                true => list(&self.root.join(name)),
-                false => Ok(Files::from_iter(
-                    self.file(name).await?.map(|it| (String::new(), it)),
-                )),
-            };
+        if self.settings.is_directory() {
+            return self.files_in(name).await;
+        }
+        let file = self.file(name).await?;
+        Ok(file.map(|file| (String::new(), file)).into_iter().collect())
+    }
+
+    async fn files_in(&self, name: &Path) -> anyhow::Result<Files<File>> {
+        let Some(bucket) = &self.bucket else {
+            return list(&self.root.join(name));
         };
         let folder = key(name)?;
         let entries = bucket.list(folder).map_ok(|entry| {
@@ -150,11 +186,15 @@ impl Output {
         })
     }
 
-    /// A damaged record counts as missing, so its files are not replaced.
     pub(super) async fn load(&self, slot: &Slot) -> anyhow::Result<Option<Record>> {
-        let path = self.root.join(&slot.record);
+        self.load_record(&slot.record).await
+    }
+
+    /// A damaged record counts as missing, so its files are not replaced.
+    pub(super) async fn load_record(&self, name: &str) -> anyhow::Result<Option<Record>> {
+        let path = self.root.join(name);
         let blob = Blob {
-            uri: slot.record.as_str().into(),
+            uri: name.into(),
             sha256: "".into(),
             size: 0,
         };
@@ -165,7 +205,7 @@ impl Output {
             },
             None => if_found(fs::read(&path), &path)?,
         };
-        Ok(json.and_then(|json| serde_json::from_slice(&json).ok()))
+        Ok(json.and_then(|json| Record::parse(&json)))
     }
 
     pub(super) async fn store(&self, slot: &Slot, record: &Record) -> anyhow::Result<()> {
@@ -212,6 +252,42 @@ impl Output {
         }
         (record.generation, record.former) = (rand::random(), Files::new());
         self.store(slot, &record).await
+    }
+
+    /// Gives a whole result a free name, and stores this record for it. After a crash, each file has a record that names it.
+    pub(super) async fn rename(
+        &self,
+        from: &Slot,
+        to: &Slot,
+        record: &Record,
+    ) -> anyhow::Result<()> {
+        self.store(to, record).await?;
+        let scratch = self.scratch()?;
+        for (name, file) in self.existing(&from.name).await? {
+            if !record.files.contains_key(&name) {
+                continue;
+            }
+            let target: PathBuf = to.name.iter().chain(Path::new(&name)).collect();
+            let path = match &file {
+                File::Local(path) => path.clone(),
+                File::Object(..) => {
+                    let copy = scratch.path().join(target.file_name().unwrap_or_default());
+                    file.copy_to(&copy).await?;
+                    copy
+                }
+            };
+            self.put(path, target).await?;
+        }
+        self.remove(from).await?;
+        for dir in from
+            .name
+            .ancestors()
+            .skip(1)
+            .filter(|dir| *dir != Path::new(""))
+        {
+            let _unless_used = fs::remove_dir(self.root.join(dir));
+        }
+        Ok(())
     }
 
     /// Removes a result and its record, if there is one.
@@ -289,6 +365,7 @@ fn move_durably(file: &Path, to: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::CrossesDevices => {
             let copy = tempfile::NamedTempFile::new_in(&dir)?;
             fs::copy(file, &copy)?;
+            let _best_effort = copy.as_file().set_modified(file.metadata()?.modified()?);
             copy.as_file().sync_all()?;
             copy.persist(to)?;
         }

@@ -2,13 +2,18 @@
 
 use super::file::{Content, File, shown};
 use super::tally::Facts;
-use crate::film::settings::Settings;
-use anyhow::bail;
+use crate::film::cause::Cause;
+use crate::film::property::Property;
+use crate::film::settings::{Package, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Files by their names in the directory of a result. A result that is one file has the empty name.
 pub(super) type Files<T> = BTreeMap<String, T>;
+
+/// The edition of the records that this version writes. Those of version 0.1.2 have 0. Raise it when films convert that an
+/// earlier version has refused, so that their failures are tried once more.
+const EDITION: u32 = 1;
 
 /// It is stored as JSON. A new field needs a default.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -18,8 +23,13 @@ pub(super) struct Record {
     /// The path or the URL of the source.
     pub(super) source: String,
     pub(super) content: Content,
-    /// For a good result, they permit only the losses that it has.
+    /// As the user gave them. For a good result, they accept damage only if the source has some.
     pub(super) settings: Settings,
+    /// The form of a good result, if it can differ from that in the settings.
+    #[serde(default)]
+    pub(super) package: Option<Package>,
+    #[serde(default)]
+    edition: u32,
     /// The figures of a good result, or the reason of a failure.
     pub(super) outcome: Result<Facts, String>,
     pub(super) files: Files<Content>,
@@ -39,21 +49,74 @@ impl Record {
             source: source.location().to_string_lossy().into(),
             content,
             settings,
+            package: None,
+            edition: EDITION,
             outcome,
             files: Files::new(),
             former: Files::new(),
         }
     }
 
-    /// Whether these settings would have the same outcome. A further permission changes no good result, but may end a failure.
-    pub(super) fn holds_for(&self, settings: &Settings) -> bool {
-        let (then, mut now) = (essence(&self.settings), essence(settings));
-        if self.outcome.is_ok() {
-            now.accept_damage &= then.accept_damage;
-            now.tracks.drop.clone_from(&then.tracks.drop);
-            now.tracks.drop.retain(|it| settings.tracks.may_drop(*it));
+    /// Reads a record of any version.
+    pub(super) fn parse(json: &[u8]) -> Option<Self> {
+        let mut record: Self = serde_json::from_slice(json).ok()?;
+        if let (0, Ok(facts)) = (record.edition, &mut record.outcome) {
+            // Version 0.1.2 has stored the losses as the setting. For one film, that can be `all`, which meant today's default.
+            let losses = record.settings.tracks.drop.iter();
+            let current = |lost: &Property| {
+                if *lost == Property::All {
+                    Property::Default
+                } else {
+                    *lost
+                }
+            };
+            facts.left_out = losses.map(current).collect();
         }
-        then == now
+        Some(record)
+    }
+
+    /// Whether it is from version 0.1.2, and nobody has looked at the tags of its result yet.
+    pub(super) fn is_old(&self) -> bool {
+        self.edition < EDITION
+    }
+
+    /// Notes whether the result of an old record lacks the tags that galleries read.
+    pub(super) fn upgrade(&mut self, lacks_tags: bool) {
+        self.edition = EDITION;
+        if let Ok(facts) = &mut self.outcome {
+            facts.lacks_tags = lacks_tags;
+        }
+    }
+
+    pub(super) fn package(&self) -> Package {
+        self.package.unwrap_or(self.settings.package())
+    }
+
+    /// Returns the reason of a failure that these settings would repeat. A further permission may end it.
+    pub(super) fn failure_with(&self, settings: &Settings) -> Option<&str> {
+        let would_repeat = !self.is_old() && stated(&self.settings) == stated(settings);
+        self.outcome
+            .as_ref()
+            .err()
+            .filter(|_| would_repeat)
+            .map(String::as_str)
+    }
+
+    /// Whether these settings accept the losses and the damage of a good result.
+    pub(super) fn is_accepted_by(&self, settings: &Settings) -> bool {
+        let Ok(facts) = &self.outcome else {
+            return false;
+        };
+        let accepts_losses = facts
+            .left_out
+            .iter()
+            .all(|lost| settings.tracks.may_drop(*lost));
+        accepts_losses && (settings.accept_damage || !self.settings.accept_damage)
+    }
+
+    /// Whether these settings ask for the same result from any source. A permission changes no result.
+    pub(super) fn has_request(&self, settings: &Settings) -> bool {
+        without_permissions(&self.settings) == without_permissions(settings)
     }
 
     /// Returns those among the existing files that are as they were written.
@@ -76,13 +139,25 @@ impl Record {
 }
 
 /// Returns the settings without those that do not change the film.
-pub(super) fn essence(settings: &Settings) -> Settings {
+fn stated(settings: &Settings) -> Settings {
     Settings {
-        package: Some(settings.package()),
         threads: 0,
         measure: false,
         ..settings.clone()
     }
+}
+
+/// Returns the settings that decide about the content of a result.
+pub(super) fn without_permissions(settings: &Settings) -> Settings {
+    let mut request = stated(settings);
+    request.accept_damage = false;
+    request.tracks.drop.clear();
+    request
+}
+
+/// Returns the settings in the key of an unfinished film. Their JSON must not change, or an upgrade discards its chunks.
+pub(super) fn essence(settings: &Settings) -> Settings {
+    stated(settings).with_package(settings.package())
 }
 
 /// Fails if an existing file whose name `is_needed` is not among the `own` files of the record.
@@ -102,16 +177,15 @@ pub(super) fn check_replaceable(
         true => "was changed after it was written",
         false => "exists, and no batch has written it",
     };
-    bail!(
-        "{} {why}; move or delete it to transcode this film",
-        shown(&file.location())
-    )
+    let name = shown(&file.location());
+    Err(Cause::NameTaken
+        .refusal(format_args!("{name} {why}"))
+        .into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::film::property::Property;
 
     /// Later versions must read this, or they would take all results for foreign files.
     const STORED: &str = r#"{"generation":7,"source":"/films/a.mov","content":{"size":9,"sha256":"ab","version":null},
@@ -121,15 +195,17 @@ mod tests {
 
     #[test]
     fn a_further_permission_repeats_only_a_failure() {
-        let good: Record = serde_json::from_str(STORED).unwrap();
+        let good = Record::parse(STORED.as_bytes()).unwrap();
         let failed = Record {
             outcome: Err(String::new()),
+            edition: EDITION,
             ..good.clone()
         };
         let holds = |change: fn(&mut Settings)| {
             let mut settings = good.settings.clone();
             change(&mut settings);
-            [good.holds_for(&settings), failed.holds_for(&settings)]
+            let is_good = good.is_accepted_by(&settings) && good.has_request(&settings);
+            [is_good, failed.failure_with(&settings).is_some()]
         };
         assert_eq!(
             holds(|it| (it.threads, it.measure) = (4, true)),
@@ -140,7 +216,18 @@ mod tests {
             holds(|it| it.tracks.drop = vec![Property::All]),
             [true, false]
         );
-        assert_eq!(holds(|it| it.tracks.drop.clear()), [false, false]);
+        assert_eq!(holds(|it| it.tracks.drop.clear()), [true, false]);
+        assert_eq!(
+            holds(|it| it.tracks.drop = vec![Property::Nothing]),
+            [false, false]
+        );
         assert_eq!(holds(|it| it.crf = None), [false, false]);
+    }
+
+    #[test]
+    fn a_failure_of_an_older_version_is_tried_again() {
+        let mut failed = Record::parse(STORED.as_bytes()).unwrap();
+        failed.outcome = Err(String::new());
+        assert_eq!(failed.failure_with(&failed.settings), None);
     }
 }

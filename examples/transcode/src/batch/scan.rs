@@ -46,6 +46,8 @@ pub(crate) struct Found {
     pub(super) sources: Vec<Source>,
     /// The directories and prefixes among the arguments.
     pub(super) roots: BTreeSet<PathBuf>,
+    /// The arguments by their real paths, which differ if they contain links.
+    arguments: BTreeMap<PathBuf, PathBuf>,
     /// The number of files that are no films, by their kind.
     pub(super) others: BTreeMap<String, u64>,
     /// The directories that were not entered.
@@ -69,6 +71,7 @@ pub(crate) async fn scan(inputs: &[PathBuf], output: &Path) -> anyhow::Result<Fo
                 shown(&input.join("out"))
             )));
         }
+        found.arguments.insert(root.clone(), file::as_named(input)?);
         match (file::bucket_url(input), root.metadata()) {
             (Some(url), _) => found.add_bucket(url, output).await?,
             (_, Ok(it)) if it.is_dir() => found.add_directory(root, output),
@@ -96,6 +99,45 @@ impl Found {
         self.sources.iter().map(|it| it.file.location())
     }
 
+    /// Returns the path of a source as the user has named it.
+    pub(super) fn as_named(&self, source: &Source) -> PathBuf {
+        let real = source.file.location();
+        let named = real.ancestors().find_map(|root| {
+            let below = real.strip_prefix(root).ok()?;
+            Some(self.arguments.get(root)?.iter().chain(below).collect())
+        });
+        named
+            .filter(|_| matches!(source.file, File::Local(_)))
+            .unwrap_or(real)
+    }
+
+    /// If this scan would have found a source that is not there, returns the paths that it had below the arguments.
+    pub(super) fn names_of_vanished<'a>(&self, source: &'a Path) -> Vec<&'a Path> {
+        let names = self
+            .roots
+            .iter()
+            .filter_map(|root| source.strip_prefix(root).ok());
+        let names: Vec<&Path> = names.collect();
+        // A directory that cannot be read is among the sources too.
+        let is_listed = |name: &Path| {
+            let first = self
+                .sources
+                .partition_point(|other| other.name.as_path() < name);
+            let mut same = self.sources[first..]
+                .iter()
+                .take_while(|other| other.name == name);
+            same.any(|other| source.starts_with(other.file.location()))
+        };
+        let is_found = names
+            .iter()
+            .flat_map(|name| name.ancestors())
+            .any(is_listed);
+        if is_found || source.ancestors().any(|dir| self.skipped.contains(dir)) {
+            return Vec::new();
+        }
+        names
+    }
+
     /// Returns lines about everything that is left alone.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         let mut others = Vec::from_iter(&self.others);
@@ -103,7 +145,7 @@ impl Found {
         let others = Vec::from_iter(others.iter().map(|(kind, count)| format!("{count} {kind}")));
         let skipped = Vec::from_iter(self.skipped.iter().map(|it| shown(it)));
         let lists = [
-            ("files that are no films", others),
+            ("other files than videos", others),
             ("outputs, and hidden or system directories", skipped),
         ];
         (lists.into_iter().filter(|(_, list)| !list.is_empty())).map(|(what, mut list)| {

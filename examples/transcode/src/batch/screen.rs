@@ -1,5 +1,6 @@
 //! Shows a batch: a line on standard output for each film that ends, and on a terminal the running films and the totals below them.
 
+use super::summary;
 use super::tally::{Row, State, Totals};
 use crate::job::watch::FilmProgress;
 use crate::run::ADVICE_DELAY;
@@ -97,6 +98,17 @@ impl Screen {
         self.films.borrow().rows[at].has_failed()
     }
 
+    pub(super) fn update(&self, at: usize, change: impl FnOnce(&mut Row)) {
+        change(&mut self.films.borrow_mut().rows[at]);
+    }
+
+    /// Shows the warnings that the examination has found, so that the user can stop the command before it works for hours.
+    pub(super) fn warn(&self) {
+        for warning in summary::warnings(&self.films.borrow().rows) {
+            self.line(warning);
+        }
+    }
+
     /// Shows what a film does outside the queue.
     pub(super) fn step(&self, at: usize, step: &'static str) {
         let Films { rows, running, .. } = &mut *self.films.borrow_mut();
@@ -181,7 +193,7 @@ impl Screen {
             (Totals::of(&films.rows), films.running.len(), films.work());
         self.totals.set_prefix(format!(
             "{} done, {running} running, {} waiting, {} failed",
-            all.done + all.unchanged,
+            all.done + all.renewed + all.unchanged,
             all.waiting - running,
             all.failed
         ));
@@ -224,7 +236,7 @@ impl Films {
                 );
                 match row.state {
                     State::Waiting(_) => (done, left + rest),
-                    State::Done(_) => (done + rest, left),
+                    State::Done(_) | State::Renewed(_) => (done + rest, left),
                     State::Unchanged(_) | State::Failed(_) => (done, left),
                 }
             })
@@ -238,11 +250,8 @@ mod tests {
     #[test]
     fn the_estimate_ignores_the_chunks_of_an_earlier_command_and_the_rest_of_a_failed_film() {
         let row = |state| Row {
-            source: String::new(),
-            result: String::new(),
-            bytes: 1000,
-            pixel_seconds: None,
             state,
+            ..Row::new("film".into(), 1000)
         };
         let films = Films {
             rows: [

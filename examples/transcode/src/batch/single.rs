@@ -6,14 +6,14 @@ use super::local::{self, Local};
 use super::output::Output;
 use super::record::{self, Files, Record};
 use super::tally::Facts;
-use super::{Options, is_refusal};
+use super::{Options, is_refusal, renew, sameness};
 use crate::demo::Verdict;
 use crate::ffmpeg::Tools;
-use crate::film::settings::Settings;
+use crate::film::settings::{Package, Settings};
 use crate::film::verify;
 use crate::job::start::find_film;
 use crate::report::Account;
-use crate::run::{self, Order};
+use crate::run;
 use crate::say;
 use quorate_core::runtime::{self, Pattern};
 use std::fs;
@@ -33,29 +33,38 @@ pub(super) async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verd
         .transpose()?
         .map(File::Local);
     let settings = one.task.settings_for(&result);
+    let mut expected = result.clone();
     if let Some(source) = &source {
         let may_skip = options.local && !one.again && one.task.report.is_none();
         if may_skip
-            && is_unchanged(source, &result, &settings)
-                .await
-                .unwrap_or(false)
+            && let Ok(Some((path, facts))) = finished(tools, one, source, &result).await
+            && !(options.renew && facts.lacks_tags)
         {
             say::line(format_args!(
                 "{} is unchanged, and so are its source and options; --again repeats it",
-                shown(&result)
+                shown(&path)
             ));
+            if facts.lacks_tags {
+                say::line(
+                    "Galleries do not find its time, place or camera; --renew encodes it with these tags",
+                );
+            }
             return Ok(Verdict::Passed);
         }
         // The check of a bucket writes to it.
         if file::bucket_url(&result).is_none() {
-            Order::new(tools, &one.task, film, &one.result()).await?;
+            one.order(tools)
+                .await?
+                .destination
+                .path()
+                .clone_into(&mut expected);
         }
     }
     if options.dry_run {
         say::line(format_args!(
             "transcode  {} → {}",
             shown(film),
-            shown(&result)
+            shown(&expected)
         ));
         return Ok(Verdict::Passed);
     }
@@ -84,8 +93,11 @@ pub(super) async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verd
         (source, content, verify::all_passed(&account.checks))
     {
         let facts = Facts::new(&account.summary, &account.checks, account.film_bytes);
+        let mut record = Record::new(&source, content, requested(&one, &result), Ok(facts));
+        record.settings.accept_damage = verify::accepts_damage(&account.checks);
+        record.package = Some(account.summary.recipe.settings.package());
         // Without a record, the next command only repeats the work.
-        let _best_effort = store(Record::new(&source, content, settings, Ok(facts)), &result).await;
+        let _best_effort = store(&one, record, &result).await;
     }
     Ok(Verdict::of(&account.checks))
 }
@@ -123,17 +135,51 @@ async fn locally(
     local.serve(key, Box::pin(work)).await
 }
 
-async fn is_unchanged(source: &File, result: &Path, settings: &Settings) -> anyhow::Result<bool> {
-    let mut record: Record = serde_json::from_slice(&fs::read(record_file(result)?)?)?;
-    let own = record.own(&files(result, settings).await?).await?;
-    Ok(record.holds_for(settings)
-        && !own.is_empty()
-        && record.is_whole(&own)
-        && source.has(&mut record.content).await?)
+/// Returns the settings with the form that the name of a file demands.
+fn requested(options: &run::Options, result: &Path) -> Settings {
+    let settings = options.task.settings_for(result);
+    if options.output.is_some() && !settings.is_directory() {
+        return settings.with_package(settings.package());
+    }
+    settings
 }
 
-async fn store(mut record: Record, result: &Path) -> anyhow::Result<()> {
-    for (name, file) in files(result, &record.settings).await? {
+/// Returns the path of a result. A default name has the extension of the form that the film has got.
+fn final_path(options: &run::Options, record: &Record, result: &Path) -> PathBuf {
+    let is_file = !record.settings.is_directory();
+    if options.output.is_none() && is_file && record.package() == Package::Mkv {
+        return result.with_extension(Package::Mkv.extension());
+    }
+    result.to_owned()
+}
+
+/// Returns the path and the figures of a result that needs no work.
+async fn finished(
+    tools: &Tools,
+    options: &run::Options,
+    source: &File,
+    result: &Path,
+) -> anyhow::Result<Option<(PathBuf, Facts)>> {
+    let Some(mut record) = Record::parse(&fs::read(record_file(result)?)?) else {
+        return Ok(None);
+    };
+    let settings = requested(options, result);
+    let path = final_path(options, &record, result);
+    let existing = files(&path, &settings).await?;
+    let own = record.own(&existing).await?;
+    let is_finished = !own.is_empty()
+        && record.is_whole(&own)
+        && source.has(&mut record.content).await?
+        && sameness::holds(tools, &mut record, source, &settings, None).await?;
+    if !is_finished {
+        return Ok(None);
+    }
+    renew::upgrade(tools, &mut record, source, &existing).await?;
+    Ok(record.outcome.ok().map(|facts| (path, facts)))
+}
+
+async fn store(options: &run::Options, mut record: Record, result: &Path) -> anyhow::Result<()> {
+    for (name, file) in files(&final_path(options, &record, result), &record.settings).await? {
         if file.size().is_ok() {
             record.files.insert(name, file.content().await?);
         }

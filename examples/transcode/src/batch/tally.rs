@@ -1,10 +1,15 @@
-//! The outcome of each film, and the lines that describe a batch.
+//! The outcome of each film, its lines, and the totals of a batch.
 
+use super::file::shown;
+use super::summary;
+use crate::film::cause::Cause;
+use crate::film::property::Property;
 use crate::film::summary::Summary;
 use crate::film::verify::{self, Check};
-use crate::say::{duration, size};
+use crate::say::size;
 use quorate_core::text::{count, on_one_line, printable};
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The figures of a good result. They are a part of its record.
@@ -20,6 +25,15 @@ pub(crate) struct Facts {
     pub(crate) checks: usize,
     /// How it differs from the source or from the request.
     pub(crate) notes: Vec<String>,
+    /// The properties of the source that it lacks.
+    #[serde(default)]
+    pub(crate) left_out: Vec<Property>,
+    /// See [`crate::ffmpeg::streams::Streams::missing_tracks`].
+    #[serde(default)]
+    pub(super) missing_tracks: Vec<String>,
+    /// Whether it is a result of version 0.1.2 without the tags that galleries read in its source.
+    #[serde(default)]
+    pub(crate) lacks_tags: bool,
 }
 
 impl Facts {
@@ -38,6 +52,9 @@ impl Facts {
                     .into_iter()
                     .chain(summary.notes()),
             ),
+            left_out: summary.left_out(),
+            missing_tracks: summary.plan.streams.missing_tracks.clone(),
+            lacks_tags: false,
         }
     }
 }
@@ -47,7 +64,10 @@ pub(crate) enum State {
     /// It needs work for this reason, and has not ended.
     Waiting(&'static str),
     Done(Facts),
+    /// An earlier result has got its tags.
+    Renewed(Facts),
     Unchanged(Facts),
+    /// The text is one that [`Cause::read`] understands.
     Failed(String),
 }
 
@@ -60,45 +80,85 @@ impl State {
 /// A film.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
+    /// The path or the URL of the source, as the user has named it.
+    pub(super) path: PathBuf,
+    /// That path, and the one of the result, as lines.
     pub(crate) source: String,
     pub(crate) result: String,
     /// The size of the source.
     pub(crate) bytes: u64,
     /// The pixels of a frame times the length of the film, which predicts the work better than its size.
     pub(super) pixel_seconds: Option<f64>,
+    /// The requested tracks that the film lacks, if its header was read.
+    pub(super) missing_tracks: Option<Vec<String>>,
+    /// The name that the result had before its source was renamed.
+    pub(super) moved_from: Option<String>,
+    /// The place of a result that has failed a check.
+    pub(crate) failed_result: Option<PathBuf>,
     pub(crate) state: State,
 }
 
 impl Row {
+    pub(super) fn new(path: PathBuf, bytes: u64) -> Self {
+        Self {
+            source: shown(&path),
+            path,
+            result: String::new(),
+            bytes,
+            pixel_seconds: None,
+            missing_tracks: None,
+            moved_from: None,
+            failed_result: None,
+            state: State::Waiting("new"),
+        }
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self.state, State::Failed(_))
     }
 
     pub(crate) fn facts(&self) -> Option<&Facts> {
         match &self.state {
-            State::Done(facts) | State::Unchanged(facts) => Some(facts),
+            State::Done(facts) | State::Renewed(facts) | State::Unchanged(facts) => Some(facts),
             _ => None,
         }
     }
 
-    /// Returns the lines for a film that has just ended.
+    /// Returns the cause of a failure, and what is known about this film.
+    pub(crate) fn failure(&self) -> Option<(Cause, String)> {
+        let State::Failed(reason) = &self.state else {
+            return None;
+        };
+        let (cause, detail) = Cause::read(reason);
+        let kept = self.failed_result.as_ref();
+        let kept = kept.map(|path| format!("\nThe result is kept as {}.", shown(path)));
+        Some((cause, format!("{detail}{}", kept.unwrap_or_default())))
+    }
+
+    /// Returns the lines for a film that has just ended. The summary has the details of a failure.
     pub(super) fn ending(&self) -> Option<String> {
         let (source, result) = (&self.source, &self.result);
-        let text = match &self.state {
-            State::Done(facts) => {
-                let notes = String::from_iter(
-                    facts
-                        .notes
-                        .iter()
-                        .map(|it| format!("\n{}", on_one_line(it))),
-                );
+        let text = match (&self.state, &self.moved_from) {
+            (State::Done(facts), _) => {
+                let notes = facts
+                    .notes
+                    .iter()
+                    .map(|note| format!("\n{}", on_one_line(note)));
                 format!(
-                    "done    {source} → {result} ({} → {}){notes}",
+                    "done    {source} → {result} ({} → {}){}",
                     size(self.bytes),
-                    size(facts.bytes)
+                    size(facts.bytes),
+                    notes.collect::<String>()
                 )
             }
-            State::Failed(reason) => format!("failed  {source}\n{reason}"),
+            (State::Renewed(_), _) => format!("renewed {result}"),
+            (State::Failed(reason), _) => {
+                format!(
+                    "failed  {source}\nIt {}.",
+                    summary::verdict(Cause::read(reason).0, 1)
+                )
+            }
+            (_, Some(former)) => format!("moved   {former} → {result}"),
             _ => return None,
         };
         Some(text.replace('\n', "\n        "))
@@ -107,9 +167,10 @@ impl Row {
     /// Returns the line of a dry run.
     pub(super) fn forecast(&self) -> String {
         let (source, result) = (&self.source, &self.result);
-        match &self.state {
-            State::Waiting(reason) => format!("transcode  {source} → {result} ({reason})"),
-            State::Failed(reason) => format!("fails      {source}: {}", on_one_line(reason)),
+        match (&self.state, &self.moved_from) {
+            (State::Waiting(reason), _) => format!("transcode  {source} → {result} ({reason})"),
+            (State::Failed(reason), _) => format!("fails      {source}: {}", on_one_line(reason)),
+            (_, Some(former)) => format!("move       {former} → {result}"),
             _ => format!("unchanged  {source}"),
         }
     }
@@ -119,6 +180,7 @@ impl Row {
 pub(crate) struct Totals {
     pub(crate) waiting: usize,
     pub(crate) done: usize,
+    pub(crate) renewed: usize,
     pub(crate) unchanged: usize,
     pub(crate) failed: usize,
     /// The size of the sources that have a good result, and that of these results.
@@ -133,6 +195,7 @@ impl Totals {
             *match row.state {
                 State::Waiting(_) => &mut all.waiting,
                 State::Done(_) => &mut all.done,
+                State::Renewed(_) => &mut all.renewed,
                 State::Unchanged(_) => &mut all.unchanged,
                 State::Failed(_) => &mut all.failed,
             } += 1;
@@ -146,9 +209,10 @@ impl Totals {
 
     pub(super) fn saved(&self) -> String {
         let difference = size(self.source_bytes.abs_diff(self.result_bytes));
-        match self.result_bytes <= self.source_bytes {
-            true => format!("{difference} saved"),
-            false => format!("nothing saved, {difference} more"),
+        if self.result_bytes <= self.source_bytes {
+            format!("{difference} saved")
+        } else {
+            format!("{difference} larger than the sources")
         }
     }
 }
@@ -162,38 +226,18 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Returns the failed films, and a line with the totals.
-    pub(super) fn summary(&self) -> String {
-        let mut text = String::new();
-        for row in &self.rows {
-            if let State::Failed(reason) = &row.state {
-                text += &format!("  {}: {}\n", row.source, reason.replace('\n', "\n    "));
+    pub(crate) fn counts(&self) -> String {
+        let all = Totals::of(&self.rows);
+        let mut text = format!(
+            "{} transcoded, {} unchanged, {} failed",
+            all.done, all.unchanged, all.failed
+        );
+        for (number, what) in [(all.renewed, "renewed"), (all.waiting, "unfinished")] {
+            if number > 0 {
+                text += &format!(", {number} {what}");
             }
         }
-        let heading = if text.is_empty() { "" } else { "\nFailed:\n" };
-        let (saved, took) = (
-            Totals::of(&self.rows).saved(),
-            duration(self.took.as_secs_f64()),
-        );
-        format!(
-            "{heading}{text}\n{}; {saved} in all; took {took}",
-            self.counts()
-        )
-    }
-
-    pub(crate) fn counts(&self) -> String {
-        let Totals {
-            waiting,
-            done,
-            unchanged,
-            failed,
-            ..
-        } = Totals::of(&self.rows);
-        let waiting = String::from_iter((waiting > 0).then(|| format!(", {waiting} unfinished")));
-        format!(
-            "{done} transcoded, {unchanged} unchanged, {failed} failed{waiting}{}",
-            self.left_alone()
-        )
+        text + &self.left_alone()
     }
 
     /// Returns the totals of a dry run.

@@ -62,7 +62,7 @@ pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     std::io::copy(&mut std::fs::File::open(&source)?, &mut std::io::sink())?;
     let request = Request {
         settings: options.settings.clone(),
-        spoil: None,
+        ..Request::default()
     };
     let threads = 2 * options.settings.threads;
     let ffmpeg = format!("one ffmpeg, {threads} threads");

@@ -156,7 +156,7 @@ async fn transcode(
     mut teller: Teller,
 ) -> anyhow::Result<Verdict> {
     let output = run::default_output(&site.dir.join("film"), &options.task.settings);
-    let mut order = Order::new(tools, &options.task, source, &output).await?;
+    let mut order = Order::with_default_name(tools, &options.task, source, &output).await?;
     order.request.spoil = options.spoil;
 
     teller.step("Three queue nodes and three workers");

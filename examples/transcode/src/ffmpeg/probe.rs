@@ -5,21 +5,25 @@
 //! differ: a packet may contain half a frame, or a frame that an edit list hides. Only [`read_for_plan`] takes the frames
 //! from the packets, for films in which the two agree.
 
+mod damage;
 mod sound;
+mod times;
 mod undecoded;
+
+pub(crate) use damage::decoding_errors;
 
 use super::streams::{Report, STEREO_3D, Streams, Video, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
+use crate::film::cause::Cause;
 use crate::film::property::Property;
 use crate::film::ratio::Ratio;
 use crate::film::tracks::{Selection, Track};
+use damage::Signs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
-/// Maximum difference between the announced and the read end of a stream. Containers estimate the end of the sound.
-const ANNOUNCED_TOLERANCE_S: f64 = 0.5;
 /// Errors of the decoders that are reported. The first ones contain the cause.
 pub(crate) const ERRORS_MAX: usize = 3;
 /// The number of packets after the first frame that can refer to packets before it. H.264 and HEVC keep at most 16
@@ -27,8 +31,6 @@ pub(crate) const ERRORS_MAX: usize = 3;
 const REFERENCES_MAX: usize = 16;
 /// The largest time that is not taken as damage. Differences of such times cannot overflow.
 const TIME_MAX: i64 = 1 << 53;
-/// The longest part without a picture at the start of a recording. Groups of pictures are rarely longer than 10 s.
-const SKIPPED_MAX_S: f64 = 15.0;
 /// The longest overlap of two cues that is ignored. Subtitle files often round their times to frames.
 const OVERLAP_TOLERANCE_S: f64 = 0.1;
 /// The largest factor by which the aspect ratio can change within a film. Sizes and shapes of pixels are often rounded.
@@ -41,7 +43,7 @@ const ADDITIONS: &str = "Matroska BlockAdditional";
 const TIMECODES_MAX: usize = 1000;
 
 /// The entries of ffprobe for the packets of the picture.
-const PACKET_ENTRIES: &str = "packet=pts,duration,flags,pos:packet_side_data=side_data_type";
+const PACKET_ENTRIES: &str = "packet=pts,dts,duration,flags,pos:packet_side_data=side_data_type";
 
 /// The number of frames between two reports of progress.
 const REPORT_FRAMES: usize = 250;
@@ -80,6 +82,8 @@ pub struct Contents {
     /// Whether the display times of the packets are missing, as in some AVI files, or cannot be copied. `packets` are then
     /// those of a copy that stores each frame as a key frame.
     pub untimed: bool,
+    /// Whether frames share a time in the file, as in the recordings of browsers. Each further one has the next tick here.
+    pub has_equal_times: bool,
     /// Whether only the key frames were decoded. `frames` are then the times of the packets, and the errors and closed
     /// captions of the other frames are unknown.
     pub from_packets: bool,
@@ -92,6 +96,8 @@ pub struct Contents {
     pub skipped_s: f64,
     /// Signs that a part of the file is missing or damaged.
     pub damage: Vec<String>,
+    /// Whether it is a recording that was interrupted within its last packet, and has no other damage.
+    pub ends_abruptly: bool,
 }
 
 impl Contents {
@@ -164,8 +170,9 @@ fn examine(
     let read_all = |calculated_times| {
         let (video, errors) = read_video(tools, file, calculated_times, &[])?;
         // After an error in the last packets, ffprobe discards the frames that its other threads hold. A damaged film is
-        // refused without them if `try_packets` is set.
-        match errors.count > 0 && !try_packets && video.lacks_last_frame() {
+        // refused without them if `try_packets` is set, unless it may be an interrupted recording.
+        let needs_all = !try_packets || !report.states_length();
+        match errors.count > 0 && needs_all && video.lacks_last_frame() {
             true => read_video(tools, file, calculated_times, &["-threads", "1"]),
             false => Ok((video, errors)),
         }
@@ -185,9 +192,14 @@ fn examine(
         },
     );
     let ((mut video, mut video_errors), from_packets) = pictures?;
-    let untimed = !video.is_in_order() || delay.is_some_and(|delay| video.exceeds(delay));
+    let video_packets = video.packets.len();
+    let mut has_equal_times = times::separate_with_packets(&mut video, base);
+    let untimed = !video.is_in_order()
+        || video.has_early_display
+        || delay.is_some_and(|delay| video.exceeds(delay));
     if untimed {
         (video, video_errors) = read_all(false)?;
+        has_equal_times = times::separate(&mut video.frames, base);
         let copy = video.frames.iter().map(|pts| Packet {
             pts: Some(*pts),
             key: true,
@@ -198,7 +210,7 @@ fn examine(
     let appearance = &mut streams.video.appearance;
     let key = video.packets.iter().position(|packet| packet.key);
     add_hdr(tools, file, key.unwrap_or(0) + 1, appearance)?;
-    appearance.is_3d_or_360 |= video.is_3d;
+    appearance.is_3d_or_360 |= video.packs_views || video.is_3d && !report.states_views();
     appearance.changes_aspect = video.changes_aspect && !has_one_coded_aspect(tools, file)?;
     if video.interlaced > 0 {
         appearance.fields = video.fields();
@@ -206,57 +218,46 @@ fn examine(
     streams.has_captions = video.has_captions && tracks.subtitles == "all";
     streams.properties.append(&mut video.properties);
     undecoded::add(tools, file, report, &video, &mut streams)?;
-    let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
-    let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
+    let mut signs = Signs::new(tools, file, report);
+    let mut audio = Vec::new();
     let mut sound_end_s = f64::NEG_INFINITY;
     for (track, sound) in std::mem::take(&mut streams.audio).into_iter().zip(sounds) {
-        let stream = track.index.to_string();
-        let (sound, printed) = sound?;
-        let packets = start.min(REFERENCES_MAX);
-        errors.extend(unexpected(tools, file, &stream, printed, packets)?);
+        let (sound, errors) = sound?;
+        let packets = sound.as_ref().map_or(0, |sound| sound.packets);
+        signs.add_sound(track.index, errors, start.min(REFERENCES_MAX), packets)?;
         // Broadcasts announce tracks that they do not send.
         let Some(sound) = sound else { continue };
-        damage.extend(missing(
-            "sound",
-            report.end_s(track.index),
-            sound.stored_end_s,
-        ));
+        signs.compare_end("sound", report.end_s(track.index), sound.stored_end_s);
         sound_end_s = sound_end_s.max(sound.stored_end_s);
         audio.push(sound.span);
         streams.audio.push(track);
     }
-    errors.extend(unexpected(tools, file, "V:0", video_errors, start)?);
-    errors.truncate(ERRORS_MAX);
-
-    if report.ends_within_a_packet(video.position) {
-        damage.push("the last packet of the transport stream is incomplete".to_owned());
+    if streams.audio.is_empty() && streams.properties.remove(&Property::UnusableAudio) {
+        streams.properties.insert(Property::Sound);
     }
+    signs.add_picture(&video, video_errors, video_packets)?;
+
     let first = video.frames.first().copied().unwrap_or(0);
     let first_s = base.seconds(first);
     let start_s = base.seconds(video.start.unwrap_or(first));
     let skipped_s = first_s - audio.iter().map(|it| it.start_s).fold(start_s, f64::min);
-    if skipped_s > SKIPPED_MAX_S {
-        damage.push(format!("the first {skipped_s:.1} s have no picture"));
-    }
+    signs.check_start(skipped_s);
     let last = video.frames.last().copied().unwrap_or(0);
     let mut end = last + video.last_duration.max(1);
     let announced_s = report.video_end_s();
-    let announced = announced_s.map(|end_s| (end_s / base.value()).round() as i64);
-    match announced.filter(|end| (last + 1..=TIME_MAX).contains(end)) {
-        Some(announced) if damage.is_empty() && errors.is_empty() => {
-            end = announced;
-        }
-        _ => damage.extend(missing("picture", announced_s, base.seconds(end))),
+    let stated_ends = [announced_s, report.display_end_s()].into_iter().flatten();
+    let mut stated_ends = stated_ends.map(|end_s| (end_s / base.value()).round() as i64);
+    match stated_ends.find(|end| (last + 1..=TIME_MAX).contains(end)) {
+        Some(announced) if signs.is_empty() => end = announced,
+        _ => signs.compare_end("picture", announced_s, base.seconds(end)),
     }
-    let end_s = sound_end_s.max(base.seconds(end));
-    damage.extend(missing("film", report.file_end_s(), end_s));
-    if incomplete_packets > 0 && video.has_gap() {
-        damage.push(format!(
-            "pictures are missing, and {incomplete_packets} packets are incomplete"
-        ));
-    }
-    damage.extend(errors);
+    signs.compare_end(
+        "film",
+        report.file_end_s(),
+        sound_end_s.max(base.seconds(end)),
+    );
+    let (damage, ends_abruptly) = signs.judge(&video)?;
     let cues = streams.subtitles.iter_mut().map(|it| cues(tools, file, it));
     let cues = cues.collect::<Result<_, _>>()?;
     Ok(Contents {
@@ -267,10 +268,12 @@ fn examine(
         end,
         packets: video.packets,
         untimed,
+        has_equal_times,
         from_packets,
         audio,
         skipped_s,
         damage,
+        ends_abruptly,
     })
 }
 
@@ -315,38 +318,6 @@ fn marks_a_part(active_format: i64, aspect: f64) -> bool {
     }
 }
 
-fn missing(what: &str, announced_s: Option<f64>, end_s: f64) -> Option<String> {
-    let announced_s = announced_s?;
-    (announced_s - end_s > ANNOUNCED_TOLERANCE_S).then(|| {
-        format!(
-            "the file announces {announced_s:.1} s of {what}, but only {end_s:.1} s can be read"
-        )
-    })
-}
-
-/// Returns the errors of a stream without those that its first `packets` packets cause.
-fn unexpected(
-    tools: &Tools,
-    file: &Path,
-    stream: &str,
-    errors: Errors,
-    packets: usize,
-) -> Result<Vec<String>, Failure> {
-    if errors.count == 0 || packets == 0 {
-        return Ok(errors.first);
-    }
-    let mut command = decode(tools, stream, "frame=pts");
-    command
-        .args(["-read_intervals", &format!("%+#{packets}")])
-        .arg(file);
-    let expected = tool::lines(command, |_| {})?;
-    let count = errors.count.saturating_sub(expected.count);
-    let mut texts = errors.first;
-    texts.retain(|text| !expected.first.contains(text));
-    texts.insert(0, format!("{count} errors after the first frame"));
-    Ok(if count > 0 { texts } else { Vec::new() })
-}
-
 /// Returns a command that decodes a stream and prints these entries. The file is its last argument.
 fn decode(tools: &Tools, stream: &str, entries: &str) -> Command {
     let mut command = tools.ffprobe();
@@ -365,6 +336,8 @@ struct VideoFrames {
     top_first: usize,
     /// Whether a frame is marked as 3D. H.264 and HEVC can state this without the container.
     is_3d: bool,
+    /// Whether H.264 itself states that a frame has two views.
+    packs_views: bool,
     /// Whether a frame has closed captions.
     has_captions: bool,
     /// Whether Matroska stores further data next to a frame.
@@ -382,6 +355,9 @@ struct VideoFrames {
     start: Option<i64>,
     /// Whether an edit list hides a packet.
     has_hidden: bool,
+    /// Whether a packet is to be displayed before it is decoded, as in some trimmed clips of iPhones. ffmpeg changes the times
+    /// of such packets when it copies them.
+    has_early_display: bool,
     /// The display time and the duration of the packet that is displayed last.
     last_packet: Option<(i64, i64)>,
     /// The position of the first packet in the file.
@@ -429,14 +405,6 @@ impl VideoFrames {
         let incomplete = if starts_with_key { 0 } else { later };
         self.frames.drain(..incomplete);
         incomplete
-    }
-
-    /// Whether a picture is displayed for much longer than the others.
-    fn has_gap(&self) -> bool {
-        let mut times: Vec<i64> = (self.frames.windows(2).map(|pair| pair[1] - pair[0])).collect();
-        times.sort_unstable();
-        let usual = times.get(times.len() / 2).copied().unwrap_or(0);
-        times.last().is_some_and(|longest| longest * 4 > usual * 7)
     }
 
     /// The number of packets at the start whose errors do not mean damage, because the file starts within a group of
@@ -503,6 +471,7 @@ fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
         && !video.exceeds(delay)
         && video.is_in_order()
         && !video.has_hidden
+        && !video.has_early_display
         // Each field can have its own packet.
         && video.interlaced == 0;
     agrees.then_some(video)
@@ -535,8 +504,8 @@ fn read_video(
 ) -> Result<(VideoFrames, Errors), Failure> {
     // ffmpeg 6 renamed pkt_duration to duration.
     let entries = "frame=best_effort_timestamp,pkt_duration,duration,\
-                   width,height,sample_aspect_ratio,interlaced_frame,top_field_first:\
-                   frame_side_data=side_data_type,active_format:frame_tags=timecode";
+                   key_frame,pict_type,width,height,sample_aspect_ratio,interlaced_frame,top_field_first:\
+                   frame_side_data=side_data_type,active_format:frame_tags=timecode,stereo_mode";
     let mut command = decode(tools, "V:0", &format!("{PACKET_ENTRIES}:{entries}"));
     command.args(options);
     collect_video(tools, command, file, calculated_times)
@@ -555,6 +524,7 @@ fn collect_video(
     command.arg(file);
     let mut video = VideoFrames::default();
     let mut without_time = 0_u64;
+    let mut predicted = BTreeSet::new();
     let errors = tool::lines(command, |line| {
         let number = |name| {
             let value = field(line, name)?.parse::<i64>().ok()?;
@@ -566,6 +536,7 @@ fn collect_video(
                 video.start = Some(video.start.map_or(pts, |start| start.min(pts)));
             }
             video.has_hidden |= flags.contains('D');
+            video.has_early_display |= pts.zip(number("dts")).is_some_and(|(pts, dts)| pts < dts);
             let shown = pts.map(|pts| (pts, number("duration").unwrap_or(0)));
             video.last_packet = video.last_packet.max(shown);
             if video.packets.is_empty() {
@@ -575,6 +546,7 @@ fn collect_video(
             video.packets.push(Packet { pts, key });
         }
         video.is_3d |= line.contains(STEREO_3D);
+        video.packs_views |= field(line, "stereo_mode").is_some_and(|mode| mode != "mono");
         video.has_captions |= line.contains(CAPTIONS);
         video.has_additions |= line.contains(ADDITIONS);
         video.properties.extend(Property::of_side_data(line));
@@ -585,6 +557,9 @@ fn collect_video(
             match number("best_effort_timestamp").or(next) {
                 Some(pts) => video.frames.push(pts),
                 None => without_time += 1,
+            }
+            if number("key_frame") == Some(0) && field(line, "pict_type") != Some("I") {
+                predicted.extend(number("best_effort_timestamp"));
             }
             let timecode = field(line, "timecode").filter(|_| video.frames.len() < TIMECODES_MAX);
             let timecode = video.frames.last().zip(timecode);
@@ -613,13 +588,30 @@ fn collect_video(
         }
     })?;
     if without_time > 0 {
-        return Err(Failure::unreadable(format!(
-            "{without_time} frames of {} have no display time; decode it into a container first: \
-             ffmpeg -i IN -c:v ffv1 OUT.mkv",
-            file.display()
+        return Err(Cause::NeedsRepair.refusal(format_args!(
+            "{without_time} frames have no display time; decode it into a container first: \
+             ffmpeg -i IN -c:v ffv1 OUT.mkv"
         )));
     }
+    // Some old phones mark each packet as a key frame.
+    if video.packets.iter().all(|packet| packet.key) {
+        for packet in video.packets.iter_mut().skip(1) {
+            packet.key = packet.pts.is_none_or(|pts| !predicted.contains(&pts));
+        }
+    }
     Ok((video, errors))
+}
+
+/// Sets [`Track::overlap_us`] in these subtitles, without decoding the film.
+pub(crate) fn find_overlaps(
+    tools: &Tools,
+    file: &Path,
+    tracks: &mut [Track],
+) -> Result<(), Failure> {
+    for track in tracks {
+        cues(tools, file, track)?;
+    }
+    Ok(())
 }
 
 /// Returns the start of each cue of a subtitle track, in seconds, and sets [`Track::overlap_us`].
@@ -644,9 +636,14 @@ fn cues(tools: &Tools, file: &Path, track: &mut Track) -> Result<Vec<f64>, Failu
 
 /// Counts the packets of the video stream.
 pub fn count_packets(tools: &Tools, file: &Path) -> Result<usize, Failure> {
+    count_packets_of(tools, file, "V:0")
+}
+
+/// Counts the packets of the stream with this specifier.
+pub(super) fn count_packets_of(tools: &Tools, file: &Path, stream: &str) -> Result<usize, Failure> {
     let mut command = tools.ffprobe();
     command
-        .args(["-select_streams", "V:0", "-show_entries", "packet=flags"])
+        .args(["-select_streams", stream, "-show_entries", "packet=flags"])
         .arg(file);
     let mut packets = 0;
     tool::lines(command, |line| {

@@ -1,13 +1,17 @@
 //! The streams of a file, as its container and the decoders describe them.
 
+mod choice;
+mod origin;
+mod previews;
 mod unreported;
 
 use super::tool::{self, Failure, Tools};
 use crate::film::appearance::{Appearance, Crop, FieldOrder, Hdr, Orientation};
+use crate::film::cause::Cause;
 use crate::film::property::Property;
 use crate::film::ratio::Ratio;
 use crate::film::tags::{self, Tags, take};
-use crate::film::tracks::{self, Selection, Track};
+use crate::film::tracks::{Selection, Track};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +71,18 @@ pub struct Streams {
     /// The properties that a result can lose. The header does not show all of them.
     #[serde(default)]
     pub properties: BTreeSet<Property>,
+    /// The codec of the picture, as ffprobe names it.
+    #[serde(default)]
+    pub codec: String,
+    /// The time, place and camera of the recording, as far as ffprobe does not report them among the tags.
+    #[serde(default)]
+    pub origin: Tags,
+    /// The requested languages and numbers for which the film has no track, such as `--audio eng`.
+    #[serde(default)]
+    pub missing_tracks: Vec<String>,
+    /// Whether `audio` has all tracks because none was a requested one.
+    #[serde(default)]
+    pub has_other_audio: bool,
 }
 
 impl Streams {
@@ -107,6 +123,12 @@ pub(super) struct Report {
     /// Whether `chapters` does not describe the chapters of a Matroska file completely.
     #[serde(skip)]
     has_chapter_structure: bool,
+    /// See [`Streams::origin`].
+    #[serde(skip)]
+    origin: Tags,
+    /// Whether an MP4 file consists of fragments, and does not state how many follow.
+    #[serde(skip)]
+    is_open_ended: bool,
 }
 
 /// A channel of a broadcast.
@@ -157,6 +179,7 @@ struct StreamReport {
     channels: u32,
     channel_layout: Option<String>,
     sample_rate: String,
+    sample_fmt: Option<String>,
     width: u32,
     height: u32,
     has_b_frames: usize,
@@ -181,6 +204,18 @@ struct StreamReport {
     /// The orientation in a Matroska file, which ffmpeg knows since version 6.1.
     #[serde(skip)]
     orientation: Option<Orientation>,
+    /// The end in the header of an MP4 track.
+    #[serde(skip)]
+    display_end_s: Option<f64>,
+    /// Whether it is video with a layer for the second eye.
+    #[serde(skip)]
+    has_second_view: bool,
+    /// Whether it is audio for which ffmpeg has no decoder.
+    #[serde(skip)]
+    is_undecodable: bool,
+    /// Whether it is video that only has stills or a smaller copy of another stream.
+    #[serde(skip)]
+    is_preview: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -188,6 +223,7 @@ struct StreamReport {
 struct SideData {
     side_data_type: String,
     r#type: serde_json::Value,
+    projection: String,
     displaymatrix: Option<String>,
     max_content: Option<u32>,
     max_average: Option<u32>,
@@ -212,6 +248,16 @@ impl SideData {
             point("white_point")?,
             [value("max_luminance")?, value("min_luminance")?],
         ])
+    }
+
+    /// Newer versions of ffprobe also describe flat pictures: a spatial video of an iPhone has an unspecified layout, because
+    /// its second view is a layer of its own.
+    fn is_3d_or_360(&self) -> bool {
+        match &*self.side_data_type {
+            STEREO_3D => self.r#type != "2D" && self.r#type != "unspecified",
+            "Spherical Mapping" => self.projection != "rectilinear",
+            _ => false,
+        }
     }
 
     /// Adds its metadata where `hdr` has none yet.
@@ -262,9 +308,20 @@ fn json<T: DeserializeOwned>(command: Command) -> Result<T, Failure> {
         .map_err(|error| Failure::machine(format!("unexpected output of ffprobe: {error}")))
 }
 
+/// Returns the errors in a failure of ffprobe without its exit code and the path of the file.
+fn header_error(reason: &str, file: &Path) -> String {
+    let errors = reason.split_once(": ").map_or(reason, |(_, errors)| errors);
+    errors.replace(&format!("{}: ", file.display()), "")
+}
+
 /// The duration of a file as its container announces it, in seconds.
 pub fn duration_s(tools: &Tools, file: &Path) -> Result<Option<f64>, Failure> {
     Ok(Report::read(tools, file)?.format.duration())
+}
+
+/// Fails unless a film has each track that the selection names. For one film, the names are demands and not preferences.
+pub(crate) fn check_choice(tools: &Tools, file: &Path, tracks: &Selection) -> Result<(), Failure> {
+    Report::read(tools, file)?.check_choice(tracks)
 }
 
 /// Returns [`Streams::read`] and [`duration_s`] from one run of ffprobe.
@@ -290,8 +347,13 @@ impl Report {
             .args(["-of", "json=string_validation=ignore", "-show_format"])
             .args(["-show_streams", "-show_chapters", "-show_programs"])
             .arg(file);
-        let mut report: Self = json(command)?;
+        let mut report: Self = json(command).map_err(|failure| match failure {
+            Failure::Unreadable(reason) => Cause::Unreadable.refusal(header_error(&reason, file)),
+            other => other,
+        })?;
         report.add_unreported(tools, file)?;
+        report.mark_undecodable_audio(tools)?;
+        report.mark_previews(tools, file)?;
         Ok(report)
     }
 
@@ -306,6 +368,17 @@ impl Report {
     pub(super) fn has_separate_alpha(&self) -> bool {
         let tags = self.of_type("video").next().map(|(_, it)| it.tags.clone());
         tags.and_then(|mut it| take(&mut it, "alpha_mode")) == Some("1".to_owned())
+    }
+
+    /// Whether the container states the views of the picture. Newer versions of ffmpeg then mark each frame, also a flat one.
+    pub(super) fn states_views(&self) -> bool {
+        let video = self.of_type("video").next();
+        video.is_some_and(|(_, stream)| {
+            stream
+                .side_data_list
+                .iter()
+                .any(|data| data.side_data_type == STEREO_3D)
+        })
     }
 
     /// The codec of the picture.
@@ -332,6 +405,8 @@ impl Report {
             .chain(self.streams.iter().any(is_data).then_some(Property::Data))
             .chain(has_attachments.then_some(Property::Attachments))
             .chain(has_structure.then_some(Property::ChapterStructure))
+            .chain(video.has_second_view.then_some(Property::SecondView))
+            .chain(self.further_videos())
             .collect()
     }
 
@@ -349,21 +424,25 @@ impl Report {
     /// by which its decoder reorders at the start.
     pub(super) fn h264_delay(&self) -> Option<usize> {
         let (_, video) = self.of_type("video").next()?;
-        let container = self.format.format_name.split(',').next();
-        let is_known = video.codec_name == "h264" && matches!(container, Some("mov" | "matroska"));
+        let is_known = video.codec_name == "h264" && matches!(self.container(), "mov" | "matroska");
         is_known.then_some(video.has_b_frames)
     }
 
     /// Whether the picture has a codec and a container that results can have.
     pub(super) fn is_common_format(&self) -> bool {
-        let container = self.format.format_name.split(',').next();
         matches!(self.codec(), Some("h264" | "hevc" | "av1" | "vp9"))
-            && matches!(container, Some("mov" | "matroska"))
+            && matches!(self.container(), "mov" | "matroska")
     }
 
     /// The announced end of the picture.
     pub(super) fn video_end_s(&self) -> Option<f64> {
         self.end_s(self.of_type("video").next()?.0)
+    }
+
+    /// The time at which MP4 ends the display of the picture. The announced end is that of the decoding, which is earlier if a
+    /// variable rate has B-frames.
+    pub(super) fn display_end_s(&self) -> Option<f64> {
+        self.of_type("video").next()?.1.display_end_s
     }
 
     /// The announced end of the stream with this number. The duration of the file counts only if the file has no other
@@ -395,6 +474,22 @@ impl Report {
         self.format.duration().filter(|_| !known)
     }
 
+    /// Whether the file states its length, so that a missing end shows. A recorder that is interrupted cannot state it.
+    pub(super) fn states_length(&self) -> bool {
+        match self.container() {
+            "mpeg" | "mpegts" | "ogg" => false,
+            "mov" => !self.is_open_ended,
+            "avi" => self.video_end_s().is_some_and(|end_s| end_s > 0.0),
+            _ => self.format.duration().is_some_and(|length| length > 0.0),
+        }
+    }
+
+    /// The first name of the format, such as `mov` for MP4.
+    pub(super) fn container(&self) -> &str {
+        let mut names = self.format.format_name.split(',');
+        names.next().unwrap_or_default()
+    }
+
     /// Whether a transport stream, in which a packet begins at `position`, ends within a packet.
     pub(super) fn ends_within_a_packet(&self, position: u64) -> bool {
         let size = self
@@ -411,7 +506,7 @@ impl Report {
 
     pub(super) fn streams(&self, file: &Path, chosen: &Selection) -> Result<Streams, Failure> {
         if PLAYLISTS.contains(&self.format.format_name.as_str()) {
-            return Err(Failure::unreadable(format!(
+            return Err(Cause::NeedsRepair.refusal(format!(
                 "{} is a playlist that names other files; copy the film into one file first: \
                  ffmpeg -i IN -c copy OUT.mkv",
                 file.display()
@@ -419,40 +514,53 @@ impl Report {
         }
         if let Some((_, cover)) = self.of_type("cover").find(|(_, it)| it.width == 0) {
             let name = cover.tags.get("filename").map_or("cover", String::as_str);
-            return Err(Failure::unreadable(format!(
+            return Err(Cause::NeedsRepair.refusal(format!(
                 "the picture {name:?} in {} is damaged or has the wrong media type; remove it, in Matroska with: \
                  mkvpropedit IN --delete-attachment name:NAME",
                 file.display()
             )));
         }
-        let all = |codec_type| -> Vec<Track> {
-            let streams = self.of_type(codec_type);
-            streams.map(|(index, it)| it.track(index)).collect()
+        let mut videos = self.of_type("video");
+        let Some((_, video)) = videos.next() else {
+            return Err(Cause::Unreadable.refusal("it contains no video stream"));
         };
-        let choose = |codec_type, choice, option| {
-            tracks::choose(all(codec_type), choice, option).map_err(Failure::Unreadable)
-        };
-        let (_, video) = self.of_type("video").next().ok_or_else(|| {
-            Failure::unreadable(format!("{} contains no video stream", file.display()))
-        })?;
-        Ok(Streams {
+        if video.is_preview {
+            let main = self
+                .of_type("video")
+                .position(|(_, other)| !other.is_preview);
+            return Err(Cause::NeedsRepair.refusal(format_args!(
+                "its first video stream is only a preview; copy the main one first: \
+                 ffmpeg -i IN -map 0:V:{} -map 0:a? -c copy OUT.mkv",
+                main.unwrap_or(1)
+            )));
+        }
+        let mut streams = Streams {
             video: video.video().map_err(|field| {
-                Failure::unreadable(format!(
-                    "the video stream of {} states no usable {field}",
-                    file.display()
-                ))
+                Cause::Unreadable.refusal(format_args!("its video stream states no usable {field}"))
             })?,
-            pictures: self.of_type("video").count(),
-            audio: choose("audio", &chosen.audio, "--audio")?,
-            subtitles: choose("subtitle", &chosen.subtitles, "--subtitles")?,
+            pictures: 1 + videos.count(),
+            audio: Vec::new(),
+            subtitles: Vec::new(),
             has_captions: false,
-            covers: all("cover"),
+            covers: self.tracks("cover"),
             attachments: (self.of_type("attachment").map(|(_, it)| it.tags.clone())).collect(),
             tags: self.tags(),
             video_tags: tags::kept_for_track(&video.tags, &video.codec_name),
             properties: self.properties(video),
             chapters: self.chapters(),
-        })
+            codec: video.codec_name.clone(),
+            origin: self.origin.clone(),
+            missing_tracks: Vec::new(),
+            has_other_audio: false,
+        };
+        self.add_chosen_tracks(chosen, &mut streams);
+        Ok(streams)
+    }
+
+    /// All tracks of a type.
+    fn tracks(&self, codec_type: &str) -> Vec<Track> {
+        let streams = self.of_type(codec_type);
+        streams.map(|(index, stream)| stream.track(index)).collect()
     }
 
     /// The chapters. One that only marks a time lasts until the next one.
@@ -539,10 +647,6 @@ impl StreamReport {
         for data in &self.side_data_list {
             data.add_to(&mut hdr);
         }
-        let has = |name: &str| {
-            let mut list = self.side_data_list.iter();
-            list.any(|it| it.side_data_type == name && it.r#type != "2D")
-        };
         let crop = self
             .crop
             .filter(|it| it.is_part_of([self.width, self.height]));
@@ -574,7 +678,7 @@ impl StreamReport {
                     _ => None,
                 },
                 hdr,
-                is_3d_or_360: has(STEREO_3D) || has("Spherical Mapping"),
+                is_3d_or_360: self.side_data_list.iter().any(SideData::is_3d_or_360),
                 changes_aspect: false,
             },
         })

@@ -10,6 +10,11 @@ use serde::{Deserialize, Serialize};
 
 /// The color matrix for sources in RGB.
 const MATRIX_FROM_RGB: &str = "bt709";
+/// The matrices that the filter `scale` of newer versions of ffmpeg refuses.
+const UNSCALABLE_MATRICES: [&str; 2] = ["ycgco", "bt2020c"];
+/// The filter that hides the primaries and the transfer function from `scale`, which converts neither. In newer versions of
+/// ffmpeg, it fails for some of them, such as the value 0 that cameras write.
+pub(crate) const HIDE_COLORS: &str = "setparams=color_primaries=unknown:color_trc=unknown";
 
 /// How pictures are displayed. Names are those of ffprobe. Absent values are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -188,10 +193,30 @@ impl Appearance {
         matches!(self.transfer.as_deref(), Some("smpte2084" | "arib-std-b67"))
     }
 
+    /// The first filter for decoded pictures. They get the matrix of the stream, which a result states too: the decoders of
+    /// VP8 and JPEG report their default even if the container states another.
+    pub(crate) fn input_filter(&self) -> String {
+        match self
+            .matrix
+            .as_deref()
+            .filter(|matrix| !self.rgb && *matrix != "gbr")
+        {
+            Some(_) if self.has_unscalable_matrix() => format!("{HIDE_COLORS}:colorspace=unknown"),
+            Some(matrix) => format!("{HIDE_COLORS}:colorspace={matrix}"),
+            None => HIDE_COLORS.to_owned(),
+        }
+    }
+
+    pub(crate) fn has_unscalable_matrix(&self) -> bool {
+        self.matrix
+            .as_deref()
+            .is_some_and(|matrix| UNSCALABLE_MATRICES.contains(&matrix))
+    }
+
     /// The filters that convert pictures to a rendition, with 10 bits if it is `deep`.
     pub fn filters(&self, rendition: &Rendition, deep: bool) -> Vec<String> {
         let (width, height, kept) = (rendition.width, rendition.height, rendition.fields);
-        let mut filters = Vec::new();
+        let mut filters = vec![self.input_filter()];
         if let (Some(order), None) = (self.fields, kept) {
             filters.push(format!("setfield={},bwdif=send_frame", order.name()));
         }

@@ -1,8 +1,8 @@
 //! Encodes one chunk in all renditions, or one audio track.
 
 use super::appearance::Orientation;
+use super::cause::Cause;
 use super::codec::{self, Rate};
-use super::damaged;
 use super::ladder::Rendition;
 use super::mp4::{self, Header};
 use super::plan::Chunk;
@@ -16,6 +16,9 @@ use std::process::Command;
 
 /// The option of ffmpeg with which the H.264 decoder returns all pictures of a short chunk that begins with an open group.
 pub(super) const SHOW_ALL: [&str; 2] = ["-flags", "+output_corrupt"];
+/// The option that gives each frame a duration. Newer versions of ffmpeg know none if the rate varies, and would hide the last
+/// frame with the edit list. The join sets the real durations.
+const LASTING_FRAMES: [&str; 2] = ["-bsf:v", r"setts=pts=PTS:dts=DTS:duration=max(DURATION\,1)"];
 /// How often a chunk is encoded at most. The steps are estimated from the measured quality, so a target that is still
 /// missed is out of reach.
 const TRIES_MAX: u32 = 5;
@@ -70,7 +73,7 @@ pub fn chunk(
                     header.samples, chunk.frames
                 );
                 return Err(match recipe.from_packets {
-                    true => damaged(&sign),
+                    true => Cause::Damaged.refusal(sign),
                     false => Failure::unreadable(format!("{sign}: its data is damaged")),
                 });
             }
@@ -129,7 +132,10 @@ impl Encoder<'_> {
                 codec::configure(&mut command, self.recipe, rendition, *rate, pass);
                 match pass {
                     1 => command.args(["-f", "null", "-"]),
-                    _ => command.args(["-f", "mp4"]).arg(part(dir, rendition)),
+                    _ => command
+                        .args(LASTING_FRAMES)
+                        .args(["-f", "mp4"])
+                        .arg(part(dir, rendition)),
                 };
             }
             if pass == 2 {
@@ -187,7 +193,7 @@ pub(super) fn run_decoder(command: Command, from_packets: bool) -> Result<(), Fa
     errors.retain(|text| text.starts_with("[h264]"));
     errors.truncate(probe::ERRORS_MAX);
     match from_packets && !errors.is_empty() {
-        true => Err(damaged(&errors.join("; "))),
+        true => Err(Cause::Damaged.refusal(probe::decoding_errors("picture", &errors))),
         false => Ok(()),
     }
 }

@@ -1,15 +1,19 @@
-//! Takes the subtitles, attachments and cover pictures out of the source. They are too small for jobs of their own.
+//! Takes the subtitles, attachments, cover pictures and tags for galleries out of the source. They are too small for jobs of their own.
 
+use super::mp4::GalleryTags;
 use super::plan::Plan;
 use super::settings::Package;
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
+use crate::json::write_json;
 use std::path::{Path, PathBuf};
 
 /// The file with all subtitles, in the time of the film.
 pub const SUBTITLES: &str = "subtitles.mkv";
 /// The file with the attachments, such as fonts. Only Matroska has them.
 pub const ATTACHMENTS: &str = "attachments.mkv";
+/// The file with the tags that galleries read in MP4.
+pub(super) const GALLERY_TAGS: &str = "gallery.json";
 /// The option that sets the time base of Matroska early. Otherwise, the filter `setts` calculates with that of the input.
 pub const MATROSKA_TIME: [&str; 2] = ["-time_base", "1/1000"];
 
@@ -80,6 +84,7 @@ pub fn extract(
     if !streams.attachments.is_empty() && package == Package::Mkv {
         // ffmpeg does not read a file without a track.
         command.args(["-map", "0:V:0", "-map", "0:t", "-c", "copy", "-c:v", "ffv1"]);
+        command.args(["-filter:v", &streams.video.appearance.input_filter()]);
         command.args(["-s", "16x16", "-frames:v", "1", "-fps_mode", "passthrough"]);
         command.arg(ATTACHMENTS);
         names.push(ATTACHMENTS.to_owned());
@@ -94,6 +99,11 @@ pub fn extract(
     }
     if !names.is_empty() {
         tool::run(command)?;
+    }
+    let gallery = GalleryTags::of_source(source, streams);
+    if package == Package::Mp4 && !gallery.is_empty() {
+        write_json(&dir.join(GALLERY_TAGS), &gallery)?;
+        names.push(GALLERY_TAGS.to_owned());
     }
     Ok(names.iter().map(|name| dir.join(name)).collect())
 }

@@ -1,9 +1,9 @@
 //! Joins the encoded chunks and the other tracks without encoding them again, and packages the result.
 
 use super::codec::Codec;
-use super::extras::{self, ATTACHMENTS, MATROSKA_TIME, SUBTITLES};
+use super::extras::{self, ATTACHMENTS, GALLERY_TAGS, MATROSKA_TIME, SUBTITLES};
 use super::manifests::{self, Media, Presentation};
-use super::mp4::{self, Header};
+use super::mp4::{self, GalleryTags, Header};
 use super::plan::Plan;
 use super::recipe::Recipe;
 use super::segments;
@@ -13,6 +13,7 @@ use super::tracks::Track;
 use crate::ffmpeg::streams::{self, Streams};
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools, probe};
+use crate::json::read_json;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -150,6 +151,9 @@ impl Joiner<'_> {
             let first = streams.subtitles.first();
             if package != Package::Mkv && first.is_some_and(|it| !it.is("default")) {
                 mp4::disable_track(&file, 1 + streams.audio.len())?;
+            }
+            if let Some((_, tags)) = parts.extras.iter().find(|(name, _)| name == GALLERY_TAGS) {
+                read_json::<GalleryTags>(tags)?.write(&file)?;
             }
         }
         Ok(())
@@ -347,6 +351,9 @@ fn metadata(plan: &Plan, package: Package, further: Option<&(String, String)>) -
     let (streams, mut list) = (&plan.streams, String::from(";FFMETADATA1\n"));
     for (name, value) in streams.tags.iter().chain(further) {
         list += &line(name, value);
+    }
+    if package == Package::Mkv {
+        list.extend(streams.origin.iter().map(|(name, value)| line(name, value)));
     }
     let tracks = streams.audio.iter().chain(&streams.subtitles);
     for tags in [&streams.video_tags]

@@ -2,6 +2,7 @@
 
 use super::extras;
 use super::manifests::{CHAPTERS, TAGS};
+use super::mp4::GalleryTags;
 use super::sync::{self, Miniature};
 use super::tags::{self, Tags};
 use super::verify::{Check, END_TOLERANCE_S, MINIATURE_DIFFERENCE_MAX};
@@ -18,6 +19,7 @@ pub struct Labels {
     /// The start of each chapter, in seconds from the first frame, and its title.
     chapters: Vec<(f64, String)>,
     covers: Vec<Miniature>,
+    gallery: GalleryTags,
 }
 
 impl Labels {
@@ -39,6 +41,7 @@ impl Labels {
             tags: tags::all(streams, chapters.clone().cloned()),
             chapters: (chapters.map(|it| (film_s(it.start_us), it.title.clone()))).collect(),
             covers,
+            gallery: GalleryTags::of_source(file, streams),
         })
     }
 
@@ -69,7 +72,20 @@ impl Labels {
             tags: serde_json::from_value(json(TAGS)).unwrap_or_default(),
             chapters: chapters.filter_map(chapter).collect(),
             covers,
+            gallery: GalleryTags::default(),
         })
+    }
+
+    /// Checks that galleries find in an MP4 `result` what they find in this source, if that is anything.
+    pub(super) fn check_gallery_tags(&self, result: &Path) -> Option<Check> {
+        let are_kept = self.gallery.are_in(result);
+        let text = if are_kept {
+            "are where galleries look for them"
+        } else {
+            "are not where galleries look for them"
+        };
+        (!self.gallery.is_empty())
+            .then(|| Check::new("time, place and camera", are_kept, text.to_owned()))
     }
 
     /// Returns the check of the tags, and those of the chapters and covers if the film or the source has any.
@@ -141,6 +157,7 @@ mod tests {
             tags: tags.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
             chapters: vec![(0.0, "One".to_owned()), (5.0, "Two".to_owned())],
             covers: vec![[10; sync::MINIATURE_BYTES]],
+            ..Labels::default()
         };
         let failed = |is_mp4, change: fn(&mut Labels)| {
             let mut film = source.clone();

@@ -39,6 +39,7 @@ mod id {
     pub(super) const SEEK_POSITION: u64 = 0x53ac;
     pub(super) const INFO: u64 = 0x1549_a966;
     pub(super) const TITLE: u64 = 0x7ba9;
+    pub(super) const DATE_UTC: u64 = 0x4461;
 
     pub(super) const TRACKS: u64 = 0x1654_ae6b;
     pub(super) const TRACK_UID: u64 = 0x73c5;
@@ -106,6 +107,8 @@ pub struct Header {
     pub chapters: Vec<Chapter>,
     /// Whether there are other chapters, or whether they determine the order of playback.
     pub has_chapter_structure: bool,
+    /// When the file was created, in nanoseconds since 2001.
+    pub created_ns: Option<u64>,
 }
 
 /// The description of a chapter.
@@ -159,6 +162,7 @@ impl Header {
         chapters.sort_by(|a, b| a.times_s[0].total_cmp(&b.times_s[0]));
         Some(Self {
             tags: owners.take((id::SEGMENT, 0), part(id::INFO).text(id::TITLE)),
+            created_ns: part(id::INFO).number(id::DATE_UTC),
             tracks,
             attachments,
             has_chapter_structure: editions.len() > 1

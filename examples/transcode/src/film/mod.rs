@@ -1,12 +1,15 @@
 //! The steps for a film: plan, split, encode, join, verify. None of them uses the queue.
 
 pub mod appearance;
+pub(crate) mod cause;
 pub mod codec;
 pub mod encode;
 pub mod extras;
 pub mod join;
 pub mod labels;
 pub mod ladder;
+mod language;
+pub(crate) mod losses;
 pub mod manifests;
 pub mod matroska;
 pub mod mp4;
@@ -27,7 +30,8 @@ pub mod tracks;
 pub mod verify;
 
 use crate::ffmpeg::{Failure, Tools, probe};
-use plan::Plan;
+use cause::Cause;
+use plan::{Plan, PlanError};
 use settings::Settings;
 use std::path::Path;
 
@@ -35,26 +39,22 @@ use std::path::Path;
 /// [`Plan::from_packets`], the encoders reject a film whose damage only a decoder can find.
 pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Plan, Failure> {
     // A damaged packet may have no frame. Chunks that start at scene cuts overlap, which would hide a missing frame.
-    let film = match settings.accept_damage || settings.scene_cuts {
+    let mut film = match settings.accept_damage || settings.scene_cuts {
         true => probe::read_tracks(tools, source, &settings.tracks)?,
         false => probe::read_for_plan(tools, source, &settings.tracks)?,
     };
     if !film.damage.is_empty() && !settings.accept_damage {
-        return Err(damaged(&film.damage.join("; ")));
+        return Err(Cause::Damaged.refusal(film.damage.join("; ")));
     }
+    let package = losses::package(&film.streams, settings);
+    losses::leave_out_subtitles(&mut film, package);
     let mut scenes = Vec::new();
     if settings.scene_cuts {
         let miniatures = sync::miniatures(tools, source, &film.streams.video.appearance)?;
         scenes = scenes::cuts(miniatures.get(film.incomplete..).unwrap_or_default());
     }
-    plan::plan(&film, settings.chunk_seconds, &scenes)
-        .map_err(|error| Failure::unreadable(error.to_string()))
-}
-
-/// Returns the error for a film with these signs of damage.
-fn damaged(signs: &str) -> Failure {
-    Failure::unreadable(format!(
-        "the film is incomplete or damaged: {signs}; get a complete copy, or use --accept-damage to transcode what \
-         can be read"
-    ))
+    plan::plan(&film, settings.chunk_seconds, &scenes).map_err(|error| match error {
+        PlanError::Empty => Cause::Unreadable.refusal(error),
+        PlanError::Time(_) | PlanError::TooLong => Cause::NeedsRepair.refusal(error),
+    })
 }

@@ -2,9 +2,12 @@
 //! encoding a short one, and ffmpeg cannot read or write all tags.
 
 mod free_form;
+mod gallery;
 mod metadata;
+mod rewrite;
 
 pub use free_form::FreeFormTags;
+pub(crate) use gallery::GalleryTags;
 
 use super::appearance::Crop;
 use super::tags::{self, Tags};
@@ -130,6 +133,15 @@ pub fn has_negative_offsets(path: &Path) -> Result<bool, Failure> {
     })
 }
 
+/// Whether a file consists of fragments and does not state their length, like the recordings of browsers and of OBS.
+pub(crate) fn is_open_ended(path: &Path) -> bool {
+    let (_, movie) = movie(path).unwrap_or_default();
+    let has_no_length = find(&movie, b"mvex").is_some_and(|boxes| find(boxes, b"mehd").is_none());
+    let lacks_index =
+        |file: &File, bytes| Some(top_level(file, bytes).all(|(kind, _)| &kind != b"sidx"));
+    has_no_length && parse(path, lacks_index).unwrap_or(false)
+}
+
 /// The properties of a track that ffprobe 5.1 does not report.
 #[derive(Debug)]
 pub struct Track {
@@ -139,6 +151,10 @@ pub struct Track {
     pub tags: Tags,
     /// The visible part of its pictures.
     pub crop: Option<Crop>,
+    /// Whether it is HEVC with a layer for the second eye, which most players ignore.
+    pub has_second_view: bool,
+    /// The time at which its display ends.
+    pub end_s: Option<f64>,
 }
 
 /// Returns the tags and the tracks of a file from any program. An empty tag replaces one that ffprobe reports by mistake.
@@ -161,11 +177,16 @@ pub fn describe(path: &Path) -> (Tags, Vec<Track>) {
     let mut tags = tags::flatten(&values);
     tags.extend(xmp.map(|it| ("xmp".to_owned(), it)));
     let tracks = children(&movie).filter(|(kind, _)| kind == b"trak");
-    (tags, tracks.filter_map(|(_, it)| Track::read(it)).collect())
+    (
+        tags,
+        tracks
+            .filter_map(|(_, it)| Track::read(it, &movie))
+            .collect(),
+    )
 }
 
 impl Track {
-    fn read(track: &[u8]) -> Option<Self> {
+    fn read(track: &[u8], movie: &[u8]) -> Option<Self> {
         let mut tags = tags::flatten(&metadata::values(track));
         let header = find(track, b"tkhd")?;
         // Version 1 has longer times before the ID.
@@ -178,13 +199,43 @@ impl Track {
             id: u32::from_be_bytes(id),
             tags,
             crop: clean_aperture(track),
+            end_s: end_s(header, movie),
+            has_second_view: has_second_view(track).unwrap_or(false),
         })
     }
 }
 
-fn clean_aperture(track: &[u8]) -> Option<Crop> {
+/// Returns the duration in the header of a track. Version 1 of a header has longer times.
+fn end_s(header: &[u8], movie: &[u8]) -> Option<f64> {
+    let ticks = match header.first()? {
+        1 => u64::from_be_bytes(at(header, 28)?),
+        _ => u32::from_be_bytes(at(header, 20)?).into(),
+    };
+    let movie_header = find(movie, b"mvhd")?;
+    let offset = if movie_header.first() == Some(&1) {
+        20
+    } else {
+        12
+    };
+    let timescale = u32::from_be_bytes(at(movie_header, offset)?);
+    // All bits are set if the duration is unknown.
+    let is_known = ticks != u64::MAX && ticks != u64::from(u32::MAX) && timescale > 0;
+    is_known.then(|| ticks as f64 / f64::from(timescale))
+}
+
+/// Returns the box that describes the first samples of a track.
+fn sample_entry(track: &[u8]) -> Option<&[u8]> {
     let mut path = [b"mdia", b"minf", b"stbl", b"stsd"].into_iter();
-    let (_, entry) = children(path.try_fold(track, find)?.get(8..)?).next()?;
+    Some(children(path.try_fold(track, find)?.get(8..)?).next()?.1)
+}
+
+fn has_second_view(track: &[u8]) -> Option<bool> {
+    let boxes = sample_entry(track)?.get(VISUAL_ENTRY_BYTES..)?;
+    Some(find(boxes, b"lhvC").is_some())
+}
+
+fn clean_aperture(track: &[u8]) -> Option<Crop> {
+    let entry = sample_entry(track)?;
     let aperture = find(entry.get(VISUAL_ENTRY_BYTES..)?, b"clap")?;
     let number = |at_byte| at(aperture, at_byte).map(|it| f64::from(i32::from_be_bytes(it)));
     let fraction = |at| Some(number(at * 8)? / number(at * 8 + 4)?).filter(|it| it.is_finite());

@@ -1,4 +1,4 @@
-//! The properties of a source that a result cannot have. Such a film is refused unless `--drop` names them.
+//! The properties of a source that a result cannot have. `--drop` decides which of these losses are accepted.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,11 +22,38 @@ pub enum Property {
     Attachments,
     /// Further editions in Matroska, and nested, hidden or ordered chapters; the main chapters of the default edition remain
     ChapterStructure,
+    /// Audio that ffmpeg cannot decode or that has more than 8 channels, next to a usable track
+    UnusableAudio,
+    /// Subtitles in a format that the result cannot hold, such as teletext, or those of a disc in MP4
+    UnusableSubtitles,
+    /// The time for which a subtitle stays next to the following one; MP4 ends it early
+    CueOverlaps,
+    /// Closed captions in the pictures; only H.264 keeps them
+    ClosedCaptions,
+    /// Further video tracks with still pictures, or with a smaller copy of the film
+    Previews,
+    /// The view for the second eye in a spatial video, which then is flat
+    SecondView,
+    /// Other video tracks, such as the second camera of a dashcam
+    OtherVideos,
+    /// The only sound of a film, if ffmpeg cannot decode it or it has more than 8 channels
+    Sound,
+    /// All of these except other-videos and sound, as without --drop
+    Default,
     /// All of these
     All,
+    /// None of these
+    #[value(name = "none")]
+    #[serde(rename = "none")]
+    Nothing,
 }
 
 impl Property {
+    /// Whether its loss is accepted without `--drop`. Nobody would call a result without the others the same film.
+    pub(crate) fn is_dropped_by_default(self) -> bool {
+        !matches!(self, Self::OtherVideos | Self::Sound)
+    }
+
     /// Returns the property that side data of a stream or of a frame with this name describes.
     pub fn of_side_data(name: &str) -> Option<Self> {
         let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
@@ -38,16 +65,24 @@ impl Property {
     }
 
     /// Returns what the property is called in a sentence.
-    fn description(self) -> &'static str {
+    pub(crate) fn description(self) -> &'static str {
         match self {
             Self::DynamicHdr => "dynamic HDR metadata",
-            Self::IccProfile => "ICC profile",
+            Self::IccProfile => "color profile",
             Self::Transparency => "transparency",
-            Self::Afd => "active format description",
-            Self::Data => "data streams",
+            Self::Afd => "mark of the black bars",
+            Self::Data => "data tracks (such as motion or GPS logs)",
             Self::Attachments => "attached files",
             Self::ChapterStructure => "editions and nested, hidden or ordered chapters",
-            Self::All => "other properties",
+            Self::UnusableAudio => "further audio in an unusable format (such as spatial audio)",
+            Self::UnusableSubtitles => "subtitles in an unusable format",
+            Self::CueOverlaps => "overlaps between subtitles",
+            Self::ClosedCaptions => "closed captions",
+            Self::Previews => "still pictures or previews",
+            Self::SecondView => "depth of a spatial video",
+            Self::OtherVideos => "second video",
+            Self::Sound => "sound (in an unusable format)",
+            Self::Default | Self::All | Self::Nothing => "other properties",
         }
     }
 }

@@ -1,18 +1,17 @@
-//! Decides how a source is encoded, and refuses one whose properties the result cannot keep.
+//! Decides how a source is encoded, and refuses one that would look wrong or lose more than `--drop` accepts.
 
+use super::cause::{self, Cause};
 use super::codec::Codec;
 use super::ladder::{self, RUNGS_MAX, Rendition};
+use super::losses;
 use super::plan::Plan;
-use super::property::{self, Property};
 use super::ratio::Ratio;
-use super::settings::{Package, Settings};
+use super::settings::Settings;
 use crate::ffmpeg::Failure;
 use crate::ffmpeg::streams::{Streams, Video};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Maximum number of channels of AAC in ffmpeg.
-const CHANNELS_MAX: u32 = 8;
 /// Maximum number of cover pictures. They are files of one job.
 const COVERS_MAX: usize = 8;
 
@@ -30,7 +29,7 @@ pub struct Recipe {
     pub from_packets: bool,
     /// The renditions, the largest first.
     pub renditions: Vec<Rendition>,
-    /// The settings of the user.
+    /// The settings of the user, with the form that the result gets.
     pub settings: Settings,
 }
 
@@ -44,7 +43,7 @@ impl Recipe {
             constant_rate: plan.constant_rate,
             from_packets: plan.from_packets,
             renditions: ladder::renditions(&plan.streams.video, settings),
-            settings: settings.clone(),
+            settings: settings.with_package(losses::package(&plan.streams, settings)),
         })
     }
 
@@ -68,7 +67,10 @@ impl Recipe {
         }
         for rendition in &self.renditions {
             if self.video.appearance.fields.is_some() && rendition.fields.is_none() {
-                notes.push(format!("{} is deinterlaced.", rendition.name()));
+                notes.push(format!(
+                    "The interlaced pictures of the source became full pictures of {}×{}.",
+                    rendition.width, rendition.height
+                ));
             }
         }
         if self.is_deep() && self.settings.codec == Codec::H264 {
@@ -98,121 +100,71 @@ pub(crate) fn check_settings(settings: &Settings) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fails with advice if the settings contradict each other, or if the result would lose a property of the source.
+/// Fails with advice if the settings contradict each other, if the result would look wrong, or if it would lose a property
+/// that `--drop` does not accept.
 pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
     check_settings(settings)?;
-    let refuse = |reason: String| Err(Failure::Unreadable(reason));
-    let codec = settings.codec;
-    let (name, side_min) = (codec.name(), codec.side_min());
-    let renditions = ladder::renditions(&streams.video, settings);
-    if let Some(small) = (renditions.iter()).find(|it| it.width.min(it.height) < side_min) {
-        return refuse(format!(
-            "{}x{} is too small for {name}, which needs {side_min} pixels on each side; use --codec h264",
-            small.width, small.height
+    check_appearance(streams)?;
+    check_codec(&streams.video, settings)?;
+    let mut lost = losses::with_settings(streams, settings);
+    lost.retain(|property| !settings.tracks.may_drop(*property));
+    if !lost.is_empty() {
+        return Err(cause::refused_loss(&lost, &settings.tracks));
+    }
+    Ok(())
+}
+
+/// Fails for a film that no option helps.
+fn check_appearance(streams: &Streams) -> Result<(), Failure> {
+    let appearance = &streams.video.appearance;
+    if appearance.is_3d_or_360 {
+        return Err(Cause::LooksWrong.refusal(
+            "the film is marked as 3D or 360°, and players would show it distorted without this mark, which cannot be \
+             kept; use a flat version of the film",
+        ));
+    }
+    if appearance.hdr.needs_dolby_vision {
+        return Err(Cause::LooksWrong.refusal(
+            "the colors of the film are only right with Dolby Vision, which cannot be kept; use a source in HDR10",
         ));
     }
     // The options of a repair that copy the other tracks. Matroska does not support the subtitles of MP4.
-    let others = match streams.subtitles.first().map(|it| &*it.codec) {
+    let others = match streams.subtitles.first().map(|track| &*track.codec) {
         None => "-map 0:a? -c copy",
         Some("mov_text") => "-map 0:a? -map 0:s -c copy -c:s srt",
         Some(_) => "-map 0:a? -map 0:s -c copy",
     };
-    if streams.pictures > 1 {
-        return refuse(format!(
-            "the film has {} video streams, and the result has only one; copy the one that you want first: \
-             ffmpeg -i IN -map 0:V:0 {others} OUT.mkv",
-            streams.pictures
-        ));
-    }
-    if streams.video.appearance.is_3d_or_360 {
-        return refuse(
-            "the film is marked as 3D or 360°, and players would show it distorted without this mark, which cannot be \
-             kept; use a flat version of the film"
-                .to_owned(),
-        );
-    }
-    if streams.video.appearance.changes_aspect {
-        return refuse(format!(
+    if appearance.changes_aspect {
+        return Err(Cause::NeedsRepair.refusal(format_args!(
             "the aspect ratio changes within the film, so a part of the result would be distorted; fit the pictures into \
              one size first: ffmpeg -i IN -map 0:V {others} -c:v libx264 -qp 0 -vf \
              \"scale='min(1280,720*dar)':'min(720,1280/dar)':eval=frame,pad=1280:720:-1:-1:eval=frame,setsar=1\" OUT.mkv"
-        ));
-    }
-    let hdr = &streams.video.appearance.hdr;
-    if hdr.needs_dolby_vision {
-        return refuse(
-            "the colors of the film are only right with Dolby Vision, which cannot be kept; use a source in HDR10"
-                .to_owned(),
-        );
-    }
-    if codec == Codec::Vp9 && (hdr.display.is_some() || hdr.light.is_some()) {
-        return refuse(
-            "VP9 cannot keep the HDR metadata of the film; use --codec hevc or --codec av1".into(),
-        );
-    }
-    if let Some(track) = streams.audio.iter().find(|it| it.channels > CHANNELS_MAX) {
-        return refuse(format!(
-            "an audio track has {} channels, but the limit is {CHANNELS_MAX}; choose other tracks with --audio",
-            track.channels
-        ));
-    }
-    for track in streams.subtitles.iter().filter(|it| !it.is_text()) {
-        let in_matroska = ["dvd_subtitle", "dvb_subtitle", "hdmv_pgs_subtitle"];
-        let advice = match in_matroska.contains(&&*track.codec) {
-            true if settings.package() == Package::Mkv => continue,
-            true => "use --package mkv, or ",
-            false => "",
-        };
-        return refuse(format!(
-            "the result cannot contain subtitles in {}; {advice}leave them out with --subtitles",
-            track.codec
-        ));
-    }
-    for track in &streams.subtitles {
-        if let (Package::Mp4, Some(overlap_us)) = (settings.package(), track.overlap_us) {
-            return refuse(format!(
-                "the cues of a subtitle track ({}) overlap at {:.1} s, but MP4 ends each cue when the next one starts; \
-                 use --package mkv, or leave the track out with --subtitles",
-                track.language().unwrap_or("und"),
-                overlap_us as f64 / 1e6
-            ));
-        }
-    }
-    // ffmpeg 5.1 passes closed captions only to x264.
-    if streams.has_captions && codec != Codec::H264 {
-        return refuse(format!(
-            "the closed captions of the film cannot be kept in {name}; use --codec h264, or leave them out by choosing tracks or none with --subtitles"
-        ));
+        )));
     }
     if streams.covers.len() > COVERS_MAX {
-        return refuse(format!(
-            "the film has more than {COVERS_MAX} cover pictures; remove them first: \
-             ffmpeg -i IN -map 0:V {others} OUT.mkv"
+        return Err(Cause::NeedsRepair.refusal(format_args!(
+            "it has more than {COVERS_MAX} cover pictures; remove them first: ffmpeg -i IN -map 0:V {others} OUT.mkv"
+        )));
+    }
+    Ok(())
+}
+
+fn check_codec(video: &Video, settings: &Settings) -> Result<(), Failure> {
+    let name = settings.codec.name();
+    let side_min = settings.codec.side_min();
+    let renditions = ladder::renditions(video, settings);
+    let is_small = |rendition: &&Rendition| rendition.width.min(rendition.height) < side_min;
+    if let Some(small) = renditions.iter().find(is_small) {
+        return Err(Cause::NeedsCodec.refusal(format_args!(
+            "{}x{} is too small for {name}, which needs {side_min} pixels on each side; use --codec h264",
+            small.width, small.height
+        )));
+    }
+    let hdr = &video.appearance.hdr;
+    if settings.codec == Codec::Vp9 && (hdr.display.is_some() || hdr.light.is_some()) {
+        return Err(Cause::NeedsCodec.refusal(
+            "VP9 cannot keep the HDR metadata of the film; use --codec hevc, av1 or h264",
         ));
     }
-    check_properties(streams, settings)
-}
-
-/// Returns the properties of a source that the result cannot keep.
-pub fn lost_properties(streams: &Streams, settings: &Settings) -> Vec<Property> {
-    let is_lost = |it: &_| *it != Property::Attachments || settings.package() != Package::Mkv;
-    streams.properties.iter().copied().filter(is_lost).collect()
-}
-
-/// Fails if the result would lose a property that `--drop` does not name.
-fn check_properties(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
-    let mut lost = lost_properties(streams, settings);
-    lost.retain(|it| !settings.tracks.may_drop(*it));
-    if lost.is_empty() {
-        return Ok(());
-    }
-    let matroska = match lost.contains(&Property::Attachments) {
-        true => "use --package mkv to keep the files, or ",
-        false => "",
-    };
-    Err(Failure::unreadable(format!(
-        "the result cannot keep the {} of the film; {matroska}add {} to accept this loss",
-        property::describe(&lost),
-        property::option(&lost)
-    )))
+    Ok(())
 }

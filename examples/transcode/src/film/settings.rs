@@ -16,42 +16,48 @@ pub struct Settings {
     ///
     /// With bit rates, each chunk is encoded in two passes. With --crf and with AV1, it is encoded with constant
     /// quality, which the encoder lowers to stay near the bit rate. Pictures are never enlarged.
-    #[arg(long, value_delimiter = ',', value_name = "LINESp[:RATE]")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_name = "LINESp[:RATE]",
+        help_heading = "Picture"
+    )]
     pub ladder: Vec<Rung>,
     /// The video codec
-    #[arg(long, value_enum, default_value = "h264")]
+    #[arg(long, value_enum, default_value = "h264", help_heading = "Picture")]
     pub codec: Codec,
-    /// The form of the result; mkv by default if the output ends with .mkv, and otherwise mp4
+    /// The form of the result; by default that of the output's extension, or else mp4, and mkv for a film whose subtitles or
+    /// fonts MP4 cannot hold
     #[arg(long, value_enum)]
     pub package: Option<Package>,
     /// The least quality of each chunk, such as ssim=0.98 or psnr=42; a chunk below it is encoded again
-    #[arg(long, value_name = "METRIC=VALUE")]
+    #[arg(long, value_name = "METRIC=VALUE", help_heading = "Picture")]
     pub quality: Option<Target>,
     /// The tracks to keep
     #[command(flatten)]
     #[serde(flatten)]
     pub tracks: Selection,
     /// The speed of the encoder: slower is smaller
-    #[arg(long, default_value = "medium", value_parser = PRESETS)]
+    #[arg(long, default_value = "medium", value_parser = PRESETS, help_heading = "Picture")]
     pub preset: String,
     /// Constant quality: lower is better; by default 22 for h264, 26 for hevc, and 32 for av1 and vp9
-    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=63))]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=63), help_heading = "Picture")]
     pub crf: Option<u32>,
     /// Write 8 bits even if the source has more; few devices play H.264 with 10 bits
-    #[arg(long)]
+    #[arg(long, help_heading = "Picture")]
     pub eight_bit: bool,
     /// Bit rate of the sound for each pair of channels, in kbit/s
-    #[arg(long, default_value_t = 160, value_parser = clap::value_parser!(u32).range(16..=1024))]
+    #[arg(long, default_value_t = 160, value_parser = clap::value_parser!(u32).range(16..=1024), help_heading = "Tracks")]
     pub audio_kbps: u32,
     /// Threads of one chunk's encoder; 0 lets the encoder take all cores
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, help_heading = "Chunks")]
     pub threads: u32,
     /// Least length of a chunk in seconds; by default between 1 and 10: a 30th of the film and less at its end, or in a
     /// local batch the share of one core
-    #[arg(long)]
+    #[arg(long, help_heading = "Chunks")]
     pub chunk_seconds: Option<u32>,
     /// Start chunks at scene cuts where possible, and not only at key frames; this decodes the source before the split
-    #[arg(long)]
+    #[arg(long, help_heading = "Chunks")]
     pub scene_cuts: bool,
     /// Transcode a damaged or incomplete film as far as it can be read
     #[arg(long)]
@@ -91,9 +97,17 @@ impl Package {
 }
 
 impl Settings {
-    /// Returns the form of the result.
+    /// Returns the form of the result, unless the film needs Matroska. The settings of a recipe have the final form.
     pub fn package(&self) -> Package {
         self.package.unwrap_or(Package::Mp4)
+    }
+
+    /// Returns the same settings for a result in this form.
+    pub(crate) fn with_package(&self, package: Package) -> Self {
+        Self {
+            package: Some(package),
+            ..self.clone()
+        }
     }
 
     /// Whether the result is a directory and not a file.

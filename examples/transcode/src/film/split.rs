@@ -22,6 +22,12 @@ use std::process::Command;
 /// milliseconds but supports some codecs that NUT does not.
 const CONTAINERS: [(&str, &str); 2] = [("nut", "nut"), ("matroska", "mkv")];
 
+/// The fewest ticks in a second with which NUT keeps a time base.
+const NUT_TICKS_MIN: u32 = 48_000;
+/// The samples in a block of FLAC. Newer versions of ffmpeg would take the size of the first block of the source, which the cut
+/// at the start can make too small.
+const FLAC_BLOCK: &str = "4096";
+
 /// The number of chunks that one ffmpeg examines. It takes long to start, and keeps a decoder for each.
 const FILES_AT_ONCE: usize = 16;
 
@@ -33,7 +39,12 @@ pub fn pictures(
     plan: &mut Plan,
     dir: &Path,
 ) -> Result<Vec<PathBuf>, Failure> {
-    let containers = if plan.untimed { &[][..] } else { &CONTAINERS };
+    let containers = match (plan.untimed, plan.has_equal_times) {
+        (true, _) => &[][..],
+        // Matroska would round the separated times together again.
+        (false, true) => &CONTAINERS[..1],
+        (false, false) => &CONTAINERS,
+    };
     for (muxer, extension) in containers {
         let attempt = split_video(tools, source, plan, dir, muxer, extension)
             .and_then(|chunks| Ok((same_pictures(tools, source, plan, &chunks)?, chunks)));
@@ -101,7 +112,14 @@ pub fn audio(
             .args(["-map", &map, "-af"])
             .arg(format!("{shift},aresample=async=1:first_pts=0{layout}"))
             .args(["-map_metadata", "-1", "-map_chapters", "-1"])
-            .args(["-sample_fmt", "s16", "-f", "flac"])
+            .args([
+                "-sample_fmt",
+                "s16",
+                "-frame_size",
+                FLAC_BLOCK,
+                "-f",
+                "flac",
+            ])
             .arg(&output);
         outputs.push(output);
     }
@@ -119,6 +137,13 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
     let mut command = tools.ffmpeg();
     let guard_us = plan.chunks.first().map_or(0, |chunk| chunk.guard_us);
     let mut filters = trim(plan.origin_us as f64 / 1e6, guard_us);
+    filters.push_str(&format!(
+        ",{}",
+        plan.streams.video.appearance.input_filter()
+    ));
+    if plan.has_equal_times {
+        filters.push_str(",setpts='if(isnan(PREV_OUTPTS),PTS,max(PTS,PREV_OUTPTS+1))'");
+    }
     // Without the option, newer versions of ffmpeg convert the full range again for the encoder.
     let (appearance, mut range_option) = (&plan.streams.video.appearance, Vec::new());
     if let (false, Some(range)) = (appearance.rgb, &appearance.range) {
@@ -256,6 +281,9 @@ fn split_video(
         command
             .args(["-map", "0:V:0", "-c", "copy", "-copytb", "1", "-copyinkf:v"])
             .args(["-f", "segment", "-segment_format", muxer]);
+        if plan.has_equal_times {
+            separate_times(&mut command, plan.streams.video.time_base);
+        }
         if cuts.is_empty() {
             // Without a list the muxer would cut every two seconds.
             command.args(["-segment_time", "1000000000"]);
@@ -282,6 +310,20 @@ fn split_video(
         chunk.file_us = time_us;
     }
     Ok(chunks)
+}
+
+/// Adds the options with which each copied packet is at least one tick of the source after the one before it.
+fn separate_times(command: &mut Command, time_base: Ratio) {
+    // The filter calculates with a wrong time base if the container changes it.
+    let (numerator, denominator) = time_base.parts();
+    let factor = u64::from(NUT_TICKS_MIN.div_ceil(denominator));
+    command
+        .arg("-time_base")
+        .arg(format!("1/{}", u64::from(denominator) * factor));
+    let tick = u64::from(numerator) * factor;
+    command
+        .arg("-bsf:v")
+        .arg(format!(r"setts=ts=max(PTS\,PREV_OUTPTS+{tick})"));
 }
 
 /// One pass of a segment muxer: the chunks it makes, which do not overlap each other.

@@ -1,10 +1,11 @@
 //! The record of a finished film, from which its reports are made.
 
 use super::encode::Encoded;
+use super::losses;
 use super::plan::Plan;
-use super::property;
+use super::property::{self, Property};
 use super::quality::Quality;
-use super::recipe::{self, Recipe};
+use super::recipe::Recipe;
 use super::verify::Check;
 use serde::{Deserialize, Serialize};
 
@@ -30,9 +31,19 @@ impl Summary {
         self.plan.length_us as f64 / 1e6
     }
 
+    /// Whether a worker of version 0.1.2 has split or joined the film. It does not pass on the codec of the source.
+    pub(crate) fn is_of_older_worker(&self) -> bool {
+        self.plan.streams.codec.is_empty()
+    }
+
+    /// Returns the properties of the source that the result lacks.
+    pub(crate) fn left_out(&self) -> Vec<Property> {
+        losses::with_settings(&self.plan.streams, &self.recipe.settings)
+    }
+
     /// Returns a sentence for each way in which the result differs from the source or from the request.
     pub fn notes(&self) -> Vec<String> {
-        let lost = recipe::lost_properties(&self.plan.streams, &self.recipe.settings);
+        let lost = self.left_out();
         let loss = format!(
             "The result lacks the {} of the source.",
             property::describe(&lost)
@@ -46,7 +57,11 @@ impl Summary {
                 format!("{name} has {kbps:.0} kbit/s instead of the requested {requested}.")
             })
         });
-        (loss.into_iter().chain(self.recipe.notes()).chain(excesses)).collect()
+        let other_sound = (self.plan.streams.has_other_audio).then(|| {
+            "No audio track matches --audio, so the result has all sound of the source.".to_owned()
+        });
+        let notes = loss.into_iter().chain(other_sound);
+        notes.chain(self.recipe.notes()).chain(excesses).collect()
     }
 
     /// Returns the average bit rate of the chunks of a rendition.

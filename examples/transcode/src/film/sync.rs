@@ -120,7 +120,7 @@ pub fn miniatures(
 /// Selects the picture of a file with this appearance, and returns the filters for [`reduce`].
 fn add_input(command: &mut Command, file: &Path, appearance: &Appearance) -> String {
     let orientation = appearance.orientation;
-    let mut filters = Vec::new();
+    let mut filters = vec![appearance.input_filter()];
     if appearance.fields.is_some() && !orientation.transposed && !orientation.flipped {
         filters.push("bwdif=send_frame:deint=interlaced".to_owned());
     }

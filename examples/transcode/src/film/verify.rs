@@ -5,11 +5,14 @@
 
 use super::appearance::Appearance;
 use super::labels::Labels;
+use super::losses;
 use super::property::{self, Property};
 use super::segments::{MANIFEST, MASTER, Stream};
+use super::settings::Package;
 use super::sync::{self, Beat, Miniature};
 use super::tracks::Selection;
 use crate::ffmpeg::probe::{AudioSpan, Contents};
+use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -37,6 +40,7 @@ const DARK_MAX: u8 = 48;
 /// The check of the source, and its text if no part is left out.
 const COMPLETE: &str = "source is complete";
 const INTACT: &str = "no sign of damage";
+const ACCEPTED: &str = "accepted: ";
 
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +91,10 @@ pub(crate) fn source_note(checks: &[Check]) -> Option<String> {
     let check = checks
         .iter()
         .find(|it| it.name == COMPLETE && it.seen != INTACT)?;
-    Some(format!("The source is incomplete ({}).", check.seen))
+    Some(format!(
+        "The source is not complete: {}.",
+        check.seen.trim_start_matches(ACCEPTED)
+    ))
 }
 
 /// The checks of a film, and the time for which they decoded.
@@ -115,7 +122,8 @@ pub fn verify(
     let is_entry = [MASTER, MANIFEST].iter().any(|name| film.ends_with(name));
     let film = film.parent().filter(|_| is_entry).unwrap_or(film);
     let decoded = sync::decode(tools, source, tracks, None)?;
-    let (expected, originals) = (decoded.contents, decoded.miniatures);
+    let (mut expected, originals) = (decoded.contents, decoded.miniatures);
+    losses::leave_out_subtitles(&mut expected, package_of(film));
     let originals = originals.get(expected.incomplete..).unwrap_or_default();
     let labels = Labels::of_file(tools, source, &expected)?;
     let source_s = began.elapsed().as_secs_f64();
@@ -140,6 +148,23 @@ pub fn verify(
     })
 }
 
+/// Returns the form of a result.
+fn package_of(film: &Path) -> Package {
+    if film.join(MASTER).exists() {
+        return Package::Hls;
+    }
+    let renditions = files(film).unwrap_or_default();
+    let file = renditions.first().map_or(film, |(_, file)| file);
+    if file
+        .extension()
+        .is_some_and(|text| text.eq_ignore_ascii_case("mkv"))
+    {
+        Package::Mkv
+    } else {
+        Package::Mp4
+    }
+}
+
 fn compare_all(
     tools: &Tools,
     expected: &Contents,
@@ -150,7 +175,8 @@ fn compare_all(
     checks: &mut Vec<Check>,
 ) -> Result<(), Failure> {
     let scratch = tools.scratch()?;
-    let is_stream = film.join(MASTER).exists();
+    let package = package_of(film);
+    let is_stream = package.is_stream();
     let stream = is_stream.then(|| Stream::read(film, scratch.path()));
     let stream = stream.transpose()?;
     let renditions = match &stream {
@@ -170,13 +196,16 @@ fn compare_all(
         let first = checks.len();
         let seen = compare(tools, expected, originals, &file, checks)?;
         if !is_stream {
-            let is_mp4 = file
-                .extension()
-                .is_none_or(|it| !it.eq_ignore_ascii_case("mkv"));
+            let is_mp4 = package_of(&file) == Package::Mp4;
             checks.extend(Labels::of_file(tools, &file, &seen)?.compare(labels, is_mp4));
+            checks.extend(labels.check_gallery_tags(&file).filter(|_| is_mp4));
         }
-        let lost = (expected.streams.properties).difference(&seen.streams.properties);
-        checks.extend(properties(&Vec::from_iter(lost.copied()), tracks));
+        checks.extend(properties(
+            &expected.streams,
+            &seen.streams,
+            package,
+            tracks,
+        ));
         for check in &mut checks[first..] {
             check.rendition.clone_from(&name);
         }
@@ -188,7 +217,7 @@ fn compare_all(
 }
 
 /// Returns the name and the file of each rendition in a directory, the largest first.
-fn files(dir: &Path) -> Result<Vec<(String, PathBuf)>, Failure> {
+pub(crate) fn files(dir: &Path) -> Result<Vec<(String, PathBuf)>, Failure> {
     let mut files = Vec::new();
     for entry in dir.read_dir().map_err(tool::cannot("read", dir))? {
         let path = entry.map_err(tool::cannot("read", dir))?.path();
@@ -209,10 +238,16 @@ fn compare(
     film: &Path,
     checks: &mut Vec<Check>,
 ) -> Result<Contents, Failure> {
+    let original = &expected.streams.video.appearance;
     let appearance = Appearance {
         crop: None,
         is_orientation_unreported: false,
-        ..expected.streams.video.appearance.clone()
+        // The result must state its own matrix.
+        matrix: original
+            .matrix
+            .clone()
+            .filter(|_| original.has_unscalable_matrix()),
+        ..original.clone()
     };
     let decoded = sync::decode(tools, film, &Selection::default(), Some(&appearance))?;
     let (seen, mut pictures) = (decoded.contents, decoded.miniatures);
@@ -247,10 +282,10 @@ fn compare(
         let [seen, expected] = [&seen, expected].map(|it| it.cues.get(at));
         checks.push(subtitles(seen, expected, origin_s));
     }
-    if expected.streams.has_captions {
+    if expected.streams.has_captions && holds_captions(&seen.streams) {
         let text = match seen.streams.has_captions {
             true => "kept",
-            false => "lost; use --codec h264, or leave them out with --subtitles",
+            false => "lost",
         };
         checks.push(Check::new(
             "captions",
@@ -259,8 +294,9 @@ fn compare(
         ));
     }
     let size = (seen.streams.video.width, seen.streams.video.height);
-    // A damaged source can end within a packet, and each decoder invents another rest of its picture.
-    let last = (expected.packets.last()).filter(|_| !expected.damage.is_empty());
+    // A damaged or interrupted source can end within a packet, and each decoder invents another rest of its picture.
+    let may_end_early = expected.ends_abruptly || !expected.damage.is_empty();
+    let last = expected.packets.last().filter(|_| may_end_early);
     if let Some(at) = last.and_then(|it| expected.frames.binary_search(&it.pts?).ok())
         && let Some((picture, original)) = pictures.get_mut(at).zip(originals.get(at))
     {
@@ -276,33 +312,58 @@ fn compare(
 }
 
 fn complete(source: &Contents, accept_damage: bool) -> Check {
-    let name = COMPLETE;
-    let damage = source.damage.join("; ");
-    match (source.damage.is_empty(), accept_damage) {
-        (true, _) if source.skipped_s > END_TOLERANCE_S => Check::new(
-            name,
-            true,
-            format!(
-                "its first {:.2} s are left out, because they contain no complete picture",
-                source.skipped_s
-            ),
-        ),
-        (true, _) => Check::new(name, true, INTACT.to_owned()),
-        (false, true) => Check::not_applicable(name, &format!("accepted: {damage}")),
-        (false, false) => Check::new(name, false, damage),
+    if !source.damage.is_empty() {
+        let damage = source.damage.join("; ");
+        return if accept_damage {
+            Check::not_applicable(COMPLETE, &format!("{ACCEPTED}{damage}"))
+        } else {
+            Check::new(COMPLETE, false, damage)
+        };
     }
+    let mut remarks = Vec::new();
+    if source.skipped_s > END_TOLERANCE_S {
+        remarks.push(format!(
+            "its first {:.2} s are left out, because they contain no complete picture",
+            source.skipped_s
+        ));
+    }
+    if source.ends_abruptly {
+        remarks.push("the recording ends abruptly, within its last frame".to_owned());
+    }
+    if remarks.is_empty() {
+        remarks.push(INTACT.to_owned());
+    }
+    Check::new(COMPLETE, true, remarks.join("; "))
 }
 
-/// Names the properties that a rendition has lost, if there are any. It fails unless `--drop` names them.
-fn properties(lost: &[Property], tracks: &Selection) -> Option<Check> {
-    let (name, text) = ("properties", property::describe(lost));
-    (!lost.is_empty()).then(|| match lost.iter().all(|it| tracks.may_drop(*it)) {
-        true => Check::new(name, true, format!("left out as --drop allows: {text}")),
-        false => {
-            let advice = format!("lost: {text}; {} accepts this", property::option(lost));
-            Check::new(name, false, advice)
-        }
-    })
+fn holds_captions(result: &Streams) -> bool {
+    result.has_captions || result.codec == "h264"
+}
+
+/// Names the properties that a rendition has lost, if there are any. It fails unless `--drop` accepts them.
+fn properties(
+    source: &Streams,
+    result: &Streams,
+    package: Package,
+    tracks: &Selection,
+) -> Option<Check> {
+    const NAME: &str = "properties";
+    let expected = losses::in_form(source, package, holds_captions(result));
+    let lost: Vec<Property> = (&(&source.properties | &expected) - &result.properties)
+        .into_iter()
+        .collect();
+    if lost.is_empty() {
+        return None;
+    }
+    let text = property::describe(&lost);
+    // The default accepts only a loss that the form of the result explains.
+    let is_accepted =
+        |lost: &Property| tracks.lists(*lost) || expected.contains(lost) && tracks.may_drop(*lost);
+    if lost.iter().all(is_accepted) {
+        return Some(Check::new(NAME, true, format!("left out: {text}")));
+    }
+    let advice = format!("lost: {text}; {} accepts this", property::option(&lost));
+    Some(Check::new(NAME, false, advice))
 }
 
 fn frame_times(times: &[f64], expected: &[f64]) -> Check {
@@ -313,11 +374,22 @@ fn frame_times(times: &[f64], expected: &[f64]) -> Check {
         .zip(expected)
         .map(|(is, should)| ((is - start) - (should - origin)).abs())
         .fold(0.0, f64::max);
-    Check::new(
-        "frame times",
-        worst <= FRAME_TIME_TOLERANCE_S && start.abs() <= FRAME_TIME_TOLERANCE_S,
-        format!("at most {:.2} ms from the source's", worst * 1e3),
-    )
+    let [worst_ms, start_ms, tolerance_ms] =
+        [worst, start, FRAME_TIME_TOLERANCE_S].map(|time_s| time_s * 1e3);
+    let (passed, text) = if worst > FRAME_TIME_TOLERANCE_S {
+        (
+            false,
+            format!("a frame is {worst_ms:.2} ms early or late, and {tolerance_ms} ms are allowed"),
+        )
+    } else if start.abs() > FRAME_TIME_TOLERANCE_S {
+        (
+            false,
+            format!("the first frame is at {start_ms:.2} ms instead of 0"),
+        )
+    } else {
+        (true, format!("at most {worst_ms:.2} ms from the source's"))
+    };
+    Check::new("frame times", passed, text)
 }
 
 /// Compares the start and the end of an audio track that has this sample rate in the result.

@@ -10,6 +10,7 @@ use super::message::{
 use super::source::Source;
 use crate::ffmpeg::streams::parse_clock;
 use crate::ffmpeg::{Failure, Tools};
+use crate::film::appearance::HIDE_COLORS;
 use base64::Engine as _;
 use serde_json::Value;
 use std::io;
@@ -35,6 +36,13 @@ const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// The most error messages of one process that are kept.
 const ERROR_BYTES_MAX: u64 = 1 << 20;
 
+/// The errors with which newer versions of ffmpeg end after any other one.
+const CONSEQUENCES: [&str; 4] = [
+    "Nothing was written",
+    "Task finished with",
+    "Terminating thread",
+    "Could not open encoder",
+];
 /// Parts of the messages with which ffmpeg reports that it cannot read further. Its exit code is 0 nevertheless.
 const READ_ERRORS: [&str; 5] = [
     "prematurely",
@@ -150,7 +158,7 @@ async fn picture(
     let step_us = header.thumbnail_step_ms() * 1_000;
     // Frames before the first key frame are incomplete.
     let intact = if seek_s > 0 { "key+selected_n" } else { "1" };
-    let start = format!("select={intact},settb=AVTB,trim=end={end}");
+    let start = format!("select={intact},settb=AVTB,trim=end={end},{HIDE_COLORS}");
     let all = format!(
         "{start},scale=160:90:flags=area,format=yuv420p,scdet,blackframe,metadata=print:file=-"
     );
@@ -356,12 +364,16 @@ async fn run(command: Command, source: &Source) -> Result<String, Failure> {
     let (output, errors, status) = tokio::try_join!(output, errors, child.wait()).map_err(local)?;
     let errors = errors.replace(&*source.location.to_string_lossy(), &source.name);
     let is_read_error = |line: &&str| READ_ERRORS.iter().any(|words| line.contains(words));
+    let is_consequence = |line: &str| CONSEQUENCES.iter().any(|words| line.contains(words));
     let reason = match errors.lines().find(is_read_error) {
         Some(line) => line,
         None if status.code().is_none() => {
             return Err(Failure::machine(format!("ffmpeg ended with {status}")));
         }
-        None if !status.success() => errors.lines().last().unwrap_or("ffmpeg failed"),
+        None if !status.success() => errors
+            .lines()
+            .rfind(|line| !is_consequence(line))
+            .unwrap_or("ffmpeg failed"),
         None if output.len() as u64 >= OUTPUT_BYTES_MAX => "a range has too many frames",
         None => return Ok(output),
     };

@@ -1,13 +1,17 @@
 //! The report of a batch, as one HTML file without scripts or links.
 
 use super::html::{SIGNATURE, cards, page, section, table};
+use crate::batch::summary;
 use crate::batch::tally::{Row, State, Tally, Totals};
 use crate::destination::check_report;
+use crate::film::cause;
 use crate::film::settings::Settings;
 use crate::say::{clock, duration, escape, size};
 use anyhow::{Context as _, ensure};
 use quorate_core::text::count;
 use std::path::Path;
+
+const UNTOUCHED: &str = "Their sources and earlier results are untouched.";
 
 /// Fails unless a report can be written to `file` without replacing anything but an earlier report.
 pub(crate) fn check(file: &Path) -> anyhow::Result<()> {
@@ -35,7 +39,7 @@ pub(crate) fn write(tally: &Tally, settings: &Settings, file: &Path) -> anyhow::
         .fold(0.0, |sum, it| sum + it.length_s);
     let change = match all.result_bytes <= all.source_bytes {
         true => "Saved",
-        false => "Larger than the sources by",
+        false => "Grown by",
     };
     let body = [
         format!("<header><h1>{title}</h1>{verdict}</header>"),
@@ -58,30 +62,56 @@ pub(crate) fn write(tally: &Tally, settings: &Settings, file: &Path) -> anyhow::
             ),
         ]),
         failures(rows),
+        unfinished(rows),
+        losses(rows),
         results(rows),
     ];
     std::fs::write(file, page(&title, &body, ""))
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
+/// Returns a section for each cause.
 fn failures(rows: &[Row]) -> String {
-    let rows = rows.iter().filter_map(|row| {
-        let reason = match &row.state {
-            State::Failed(reason) => Vec::from_iter(reason.lines().map(escape)).join("<br>"),
-            State::Waiting(_) => "The batch stopped before this film was finished.".to_owned(),
-            _ => return None,
-        };
-        Some(vec![
-            format!(r#"<b class="bad long">{}</b>"#, escape(&row.source)),
-            format!(r#"<span class="long">{reason}</span>"#),
-        ])
-    });
+    let section = |(cause, group): (cause::Cause, summary::Group<'_>)| {
+        let heading = format!(
+            "{} {}",
+            count(group.len() as u64, "film"),
+            summary::verdict(cause, group.len())
+        );
+        let rows = group.iter().map(|(row, detail)| {
+            let lines: Vec<String> = cause.reason(detail).lines().map(escape).collect();
+            vec![
+                failed_name(row),
+                format!(r#"<span class="long">{}</span>"#, lines.join("<br>")),
+            ]
+        });
+        listing(&heading, UNTOUCHED, &["Film", "Reason"], rows.collect())
+    };
+    summary::groups(rows).into_iter().map(section).collect()
+}
+
+fn unfinished(rows: &[Row]) -> String {
+    let rows = rows
+        .iter()
+        .filter(|row| matches!(row.state, State::Waiting(_)));
+    let rows = rows.map(|row| vec![failed_name(row)]);
     listing(
-        "Failed",
-        "Their sources and earlier results are untouched.",
-        &["Film", "Reason"],
+        "The batch stopped before these films were finished",
+        UNTOUCHED,
+        &["Film"],
         rows.collect(),
     )
+}
+
+fn failed_name(row: &Row) -> String {
+    format!(r#"<b class="bad long">{}</b>"#, escape(&row.source))
+}
+
+fn losses(rows: &[Row]) -> String {
+    let counts = summary::left_out(rows).into_iter();
+    let rows = counts.map(|(lost, films)| vec![escape(lost.description()), films.to_string()]);
+    let text = "Only the sources have this. The list of the results names it for each film.";
+    listing("Left out", text, &["What", "Films"], rows.collect())
 }
 
 fn results(rows: &[Row]) -> String {
@@ -93,10 +123,9 @@ fn results(rows: &[Row]) -> String {
                 .iter()
                 .map(|it| format!("<br><b>{}</b>", escape(it))),
         );
-        let when = if matches!(row.state, State::Done(_)) {
-            ""
-        } else {
-            " earlier"
+        let when = match row.state {
+            State::Unchanged(_) => "<br>in an earlier run",
+            _ => "",
         };
         let figures = [
             clock(facts.length_s),
@@ -109,7 +138,7 @@ fn results(rows: &[Row]) -> String {
             facts
                 .ssim
                 .map_or("not measured".to_owned(), |it| format!("{it:.4}")),
-            format!("{} passed{when}", facts.checks),
+            format!("all {} passed{when}", facts.checks),
         ];
         let name = format!(
             r#"<span class="long">{}<br><small>→ {}{notes}</small></span>"#,
@@ -126,7 +155,7 @@ fn results(rows: &[Row]) -> String {
     ];
     listing(
         "Results",
-        "Each was decoded and compared with its source, frame by frame.",
+        "The checks have decoded each result, and compared its frames, times, sound, subtitles and tags with its source.",
         &head,
         rows.collect(),
     )

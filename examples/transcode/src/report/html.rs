@@ -4,6 +4,7 @@ use super::plot::{self, Span};
 use super::{Account, outcome_name};
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
+use crate::film::appearance::HIDE_COLORS;
 use crate::film::encode::Encoded;
 use crate::film::quality::{Quality, Target};
 use crate::film::summary::Summary;
@@ -109,7 +110,8 @@ fn pictures(tools: &Tools, account: &Account) -> Result<String, Failure> {
         let second = account.summary.length_s() * at as f64 / PICTURES as f64;
         command.args(["-ss", &format!("{second:.3}"), "-i"]);
         command.arg(&account.source);
-        graph += &format!("[{at}:V:0]scale=2*round(90*dar):180,setsar=1,setpts=0[p{at}];");
+        graph +=
+            &format!("[{at}:V:0]{HIDE_COLORS},scale=2*round(90*dar):180,setsar=1,setpts=0[p{at}];");
         stack += &format!("[p{at}]");
     }
     command

@@ -8,6 +8,7 @@ use std::process::Command;
 use transcode::ffmpeg::{Failure, Tools, probe};
 use transcode::film::encode::{self, Encoded};
 use transcode::film::plan::Plan;
+use transcode::film::property::Property;
 use transcode::film::recipe::Recipe;
 use transcode::film::settings::Settings;
 use transcode::film::sync::{self, Decoded};
@@ -252,15 +253,38 @@ pub(crate) fn refusal(source: &Path, options: &str) -> String {
     result.err().expect(options).to_string()
 }
 
-/// Asserts that the film is refused without `--drop NAME`, and that the checks name the loss.
-pub(crate) fn needs_drop(film: &Path, name: &str, description: &str) {
-    let reason = refusal(film, "");
+/// Asserts that the film is converted by default and with `--drop NAME`, that `--drop none` refuses it, and that the checks name
+/// the loss.
+pub(crate) fn loses(film: &Path, name: &str, description: &str) {
+    loses_with("", film, name, description);
+}
+
+/// Like [`loses`], with further options. Returns the result.
+pub(crate) fn loses_with(options: &str, film: &Path, name: &str, description: &str) -> Work {
+    let reason = refusal(film, &format!("{options} --drop none"));
     let advice = format!("add --drop {name} to");
     let is_clear = reason.contains(description) && reason.contains(&advice);
     assert!(is_clear, "{film:?}: {reason}");
-    let mut work = transcode_with(film, &format!("--drop {name}"));
-    work.recipe.settings.tracks.drop.clear();
-    assert_eq!(failed(&work.verify(false).unwrap()), ["properties"]);
+    plan_and_check(film, &format!("{options} --drop {name}")).unwrap();
+    let mut work = transcode_with(film, options);
+    work.recipe.settings.tracks.drop = vec![Property::Nothing];
+    let checks = work.verify(false).unwrap();
+    assert_eq!(failed(&checks), ["properties"]);
+    assert!(checks.iter().any(|check| check.seen.contains(description)));
+    work
+}
+
+fn plan_and_check(film: &Path, options: &str) -> Result<Recipe, Failure> {
+    let settings = settings_with(options);
+    Recipe::new(&plan_film(&tools(), film, &settings)?, &settings)
+}
+
+/// Replaces the last code of four letters in an MP4 file.
+pub(crate) fn rename_box(film: &Path, old: &[u8; 4], new: &[u8; 4]) {
+    let mut bytes = std::fs::read(film).unwrap();
+    let at = bytes.windows(4).rposition(|code| code == old).unwrap();
+    bytes[at..][..4].copy_from_slice(new);
+    std::fs::write(film, bytes).unwrap();
 }
 
 /// Inserts `data` into a file at each place where `is_place` accepts the rest of the file.

@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod corpus;
+mod devices;
+mod endings;
 mod fixture;
 mod inspect;
 mod matroska;
@@ -507,7 +509,7 @@ fn the_last_picture_is_displayed_as_long_as_in_the_source() {
 fn an_incomplete_upload_is_rejected_unless_it_is_accepted() {
     let tools = tools();
     let dir = tempfile::tempdir().unwrap();
-    for name in ["film.mp4", "film.mkv", "film.ts", "film.flv", "film.avi"] {
+    for name in ["film.mp4", "film.mkv", "film.flv", "film.avi"] {
         let source = dir.path().join(name);
         let args = "-f lavfi -i testsrc2=s=160x90:r=25:d=2 -f lavfi -i sine=d=2 -c:v libx264 -preset ultrafast -movflags +faststart";
         make(args, &source);
@@ -619,7 +621,18 @@ fn missing_packets_of_a_broadcast_are_detected() {
 #[test]
 #[ignore = "needs ffmpeg"]
 fn avi_files_with_b_frames_and_dropped_frames() {
-    for codec in ["-c:v libx264 -bf 3", "-c:v libxvid -bf 2", "-c:v utvideo"] {
+    // Only Xvid itself packs two frames into a packet, but conda-forge builds ffmpeg without it.
+    let encoders = fixture::program("ffmpeg")
+        .arg("-encoders")
+        .output()
+        .unwrap();
+    let has_xvid = String::from_utf8_lossy(&encoders.stdout).contains(" libxvid ");
+    let xvid = if has_xvid {
+        "-c:v libxvid -bf 2"
+    } else {
+        "-c:v mpeg4 -vtag XVID -bf 2"
+    };
+    for codec in ["-c:v libx264 -bf 3", xvid, "-c:v utvideo"] {
         let args = format!("{PICTURE} {SOUND} {codec} -g 25");
         let work = transcode(&args, "film.avi");
         assert!(work.plan.chunks.len() > 1, "{codec}");

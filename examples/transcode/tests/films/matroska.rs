@@ -1,6 +1,6 @@
 //! The parts of Matroska that ffmpeg 5.1 neither writes nor reports are kept or refused too.
 
-use crate::fixture::{SHORT, needs_drop, refusal, show, source, transcode_with};
+use crate::fixture::{SHORT, loses, refusal, show, source, transcode_with};
 use std::fs;
 use std::path::{Path, PathBuf};
 use transcode::film::appearance::Crop;
@@ -281,7 +281,7 @@ fn chapters_that_are_more_than_one_list_are_refused() {
             ..Film::default()
         };
         let (_dir, film) = film.write();
-        assert!(refusal(&film, "").contains("add --drop chapter-structure"));
+        assert!(refusal(&film, "--drop none").contains("add --drop chapter-structure"));
         let work = transcode_with(&film, "--drop chapter-structure --package mkv");
         assert_eq!(show(&work.film(), "chapter=start_time"), starts);
     }
@@ -305,6 +305,6 @@ fn data_next_to_the_frames_is_refused() {
             ..Film::default()
         };
         let (_dir, film) = film.write();
-        needs_drop(&film, name, description);
+        loses(&film, name, description);
     }
 }

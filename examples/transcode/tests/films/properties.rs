@@ -1,7 +1,7 @@
-//! Each tag of a source is kept, and a property that a result cannot have is refused unless `--drop` names it.
+//! Each tag of a source is kept, and a property that a result cannot have is named, or refused if `--drop` does not list it.
 
 use crate::fixture::{
-    SHORT, failed, ffmpeg_version, insert, make, needs_drop, refusal, show, source, transcode_with,
+    SHORT, failed, ffmpeg_version, insert, loses, make, refusal, show, source, transcode_with,
 };
 use std::fs;
 
@@ -26,19 +26,19 @@ fn with_data(
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn dynamic_hdr_metadata_is_refused() {
+fn dynamic_hdr_metadata_is_left_out() {
     // A message of HDR10+ with one window, before each slice of a picture that is not a key frame.
     let message = b"\0\0\x01\x4e\x01\x04\x16\xb5\0\x3c\0\x01\x04\x01\
                     \x40\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x80\x01\0\x80";
     let options = "-pix_fmt yuv420p10le -vf setparams=color_trc=smpte2084 -preset ultrafast \
                    -x265-params log-level=none:bframes=0";
     let (_dir, film) = with_data(options, "raw.hevc", b"\0\0\0\x01\x02\x01", message);
-    needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
+    loses(&film, "dynamic-hdr", "dynamic HDR metadata");
 }
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
+fn dynamic_hdr_metadata_that_the_decoder_ignores_is_left_out() {
     let hdr = "-pix_fmt yuv420p10le -vf setparams=color_trc=smpte2084";
     let film = |message: &[u8]| {
         let unit = [&[0, 0, 1, 6, 4, 8][..], message, &[0x80]].concat();
@@ -46,80 +46,84 @@ fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
         with_data(&options, "raw.h264", b"\0\0\0\x01\x41", &unit)
     };
     let (_dir, other) = film(b"\xb5\0\x3c\0\x02\x04\x01\x40");
-    transcode_with(&other, "");
+    transcode_with(&other, "--drop none");
     for message in [
         b"\xb5\0\x3c\0\x01\x04\x01\x40",
         b"\x26\0\x04\0\x05\x01\x01\x01",
     ] {
         let (_dir, film) = film(message);
-        needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
+        loses(&film, "dynamic-hdr", "dynamic HDR metadata");
     }
     // A unit with Dolby Vision precedes that with the brightness.
     let options = format!("{hdr} -c:v libsvtav1 -preset 12 -svtav1-params content-light=100,50");
     let unit = b"\x2a\x0a\x04\xb5\0\x3b\0\0\x08\0\x37\x80";
     let (_dir, film) = with_data(&options, "raw.obu", b"\x2a\x06\x01\0\x64", unit);
-    needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
+    loses(&film, "dynamic-hdr", "dynamic HDR metadata");
 }
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn a_color_profile_is_refused() {
+fn a_color_profile_is_left_out() {
     let profile = b"\xff\xe2\0\x14ICC_PROFILE\0\x01\x01fake";
     let (_dir, film) = with_data("-q:v 2", "raw.mjpeg", b"\xff\xdb", profile);
     if ffmpeg_version() < 7 {
-        return needs_drop(&film, "icc-profile", "ICC profile");
+        return loses(&film, "icc-profile", "color profile");
     }
     // Newer versions pass it to the result, so the checks find no loss.
-    assert!(refusal(&film, "").contains("ICC profile of the film; add --drop icc-profile"));
+    assert!(
+        refusal(&film, "--drop none").contains("color profile of the film; add --drop icc-profile")
+    );
     transcode_with(&film, "--drop icc-profile");
 }
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn an_active_format_is_refused_unless_it_is_the_whole_picture() {
+fn an_active_format_is_a_loss_unless_it_is_the_whole_picture() {
     let film = |format: u8| {
         let data = [&b"\0\0\x01\xb2DTG1\x41"[..], &[0xf0 | format]].concat();
         with_data("-aspect 4:3 -q:v 2", "raw.m2v", b"\0\0\x01\x01", &data)
     };
     let ((_a, whole), (_b, letterbox)) = (film(13), film(10));
-    transcode_with(&whole, "");
-    needs_drop(&letterbox, "afd", "active format description");
+    transcode_with(&whole, "--drop none");
+    loses(&letterbox, "afd", "black bars");
 }
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn an_alpha_channel_is_refused_only_if_a_pixel_is_transparent() {
+fn an_alpha_channel_is_a_loss_only_if_a_pixel_is_transparent() {
     let args = format!("{SHORT} -c:v prores_ks -pix_fmt yuva444p10le");
     let (_dir, opaque) = source(&args, "film.mov");
-    transcode_with(&opaque, "");
+    transcode_with(&opaque, "--drop none");
     let fade = "-vf format=rgba,fade=out:start_frame=8:nb_frames=20:alpha=1 -c:v png";
     let (_dir, faded) = source(&format!("{SHORT} {fade}"), "film.mov");
-    needs_drop(&faded, "transparency", "transparency");
+    loses(&faded, "transparency", "transparency");
     let args = format!("{SHORT} -pix_fmt yuva420p -deadline realtime");
     let (_dir, separate) = source(&args, "film.webm");
-    assert!(refusal(&separate, "").contains("--drop transparency"));
+    assert!(refusal(&separate, "--drop none").contains("--drop transparency"));
 }
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn data_streams_and_attached_files_are_refused() {
+fn data_streams_and_attached_files_are_left_out() {
     let args = format!("{SHORT} -f data -i DIR/font.ttf -map 0 -map 1 -c:d copy -q:v 2");
     let (_dir, film) = source(&args, "film.ts");
-    needs_drop(&film, "data", "data streams");
+    loses(&film, "data", "data tracks");
     let args = format!(
         "{SHORT} -vf format=rgba,fade=alpha=1 -c:v ffv1 -attach DIR/font.ttf -metadata:s:t mimetype=font/ttf"
     );
     let (_dir, film) = source(&args, "film.mkv");
     let expected = "the result cannot keep the transparency and attached files of the film; use --package mkv to \
                     keep the files, or add --drop transparency,attachments to accept this loss";
-    assert_eq!(refusal(&film, ""), expected);
-    assert!(refusal(&film, "--drop transparency").contains("add --drop attachments to"));
+    assert_eq!(refusal(&film, "--package mp4 --drop none"), expected);
+    assert!(
+        refusal(&film, "--package mp4 --drop transparency").contains("add --drop attachments to")
+    );
     let checks = transcode_with(&film, "--drop all").verify(false).unwrap();
     let check = checks.iter().find(|it| it.name == "properties").unwrap();
     assert!(
         check
             .seen
-            .ends_with("allows: transparency and attached files")
+            .ends_with("left out: transparency and attached files")
     );
 }
 

@@ -1,8 +1,8 @@
 //! Ladders, codecs, quality, tracks and packages.
 
 use crate::fixture::{
-    CAPTION, PICTURE, SHORT, failed, insert, make, refusal, settings_with, show, source,
-    split_with, tools, transcode_with,
+    CAPTION, PICTURE, SHORT, failed, insert, loses_with, make, refusal, settings_with, show,
+    source, split_with, tools, transcode_with,
 };
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -157,12 +157,13 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
     fs::remove_file(work.film().join("cover.png")).unwrap();
     assert_eq!(failed(&work.verify(false).unwrap()), ["covers"]);
 
-    assert!(refusal(&source, "--audio fre").contains("1 (eng), 2 (ger)"));
+    let work = transcode_with(&source, "");
+    assert!(show(&work.film(), entries).ends_with("ttf 0 font.ttf png 0 cover.png"));
 }
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
+fn closed_captions_are_kept_in_h264_and_left_out_of_other_codecs() {
     let args = format!("{SHORT} -preset ultrafast");
     let (dir, raw) = source(&args, "film.h264");
     // A message with a caption precedes each slice.
@@ -178,7 +179,7 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
         let work = transcode_with(&film, "");
         let data = show(&work.film(), "frame_side_data=side_data_type");
         assert_eq!(data.matches("Closed Captions").count(), 10, "{name}");
-        assert!(refusal(&film, "--codec hevc").contains("closed captions"));
+        assert!(refusal(&film, "--codec hevc --drop none").contains("closed captions"));
     }
     let (film, text) = (dir.path().join("film.mp4"), dir.path().join("text.srt"));
     let subtitled = dir.path().join("subtitled.mkv");
@@ -187,17 +188,24 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
     split_with(
         &tools(),
         &subtitled,
-        settings_with("--codec vp9 --subtitles 1"),
+        settings_with("--codec vp9 --subtitles 1 --drop none"),
     )
     .unwrap();
-    let mut work = transcode_with(&film, "--codec vp9 --subtitles none");
-    work.recipe.settings.tracks.subtitles = "all".to_owned();
+    loses_with("--codec vp9", &film, "closed-captions", "closed captions");
+    // H.264 has no excuse.
+    let work = transcode_with(&film, "");
+    let mut strip = tools().ffmpeg();
+    strip
+        .arg("-i")
+        .arg(&film)
+        .args(["-c", "copy", "-bsf:v", "filter_units=remove_types=6"]);
+    assert!(strip.arg(work.film()).status().unwrap().success());
     assert_eq!(failed(&work.verify(false).unwrap()), ["captions"]);
 }
 
 #[test]
 #[ignore = "needs ffmpeg"]
-fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
+fn cues_that_overlap_by_more_than_rounding_need_matroska() {
     let args = format!("{PICTURE} -t 1 -preset ultrafast");
     let (dir, plain) = source(&args, "plain.mkv");
     let (text, film) = (dir.path().join("text.srt"), dir.path().join("film.mkv"));
@@ -210,11 +218,10 @@ fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
         make(&args, &film);
     };
     end_first_cue_at(405);
-    transcode_with(&film, "");
+    assert_eq!(transcode_with(&film, "").film().extension().unwrap(), "mp4");
     end_first_cue_at(900);
-    let reason = refusal(&film, "");
-    assert!(reason.contains("overlap at 0.4 s"), "{reason}");
-    let work = transcode_with(&film, "--package mkv");
+    loses_with("--package mp4", &film, "cue-overlaps", "overlaps");
+    let work = transcode_with(&film, "");
     let packets = show(&work.film(), "packet=codec_type,pts_time,duration_time");
     assert!(packets.contains("subtitle 0.100000 0.800000"), "{packets}");
     let work = transcode_with(&film, "--package hls");
@@ -359,13 +366,13 @@ fn playlists_and_manifests_state_the_purposes_of_tracks() {
 fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
     let (_dir, angles) = source(&args, "film.mkv");
-    assert!(refusal(&angles, "").contains("2 video streams"));
+    assert!(refusal(&angles, "").contains("--drop default,other-videos"));
     let playlist = angles.with_file_name("playlist.mp4");
     fs::write(&playlist, "ffconcat version 1.0\nfile film.mkv\n").unwrap();
     assert!(refusal(&playlist, "").contains("is a playlist"));
     let args = format!("{SHORT} -f lavfi -i anullsrc=cl=hexadecagonal:d=0.4 -c:a pcm_s16le");
     let (_dir, channels) = source(&args, "film.mkv");
-    assert!(refusal(&channels, "").contains("16 channels"));
+    assert!(refusal(&channels, "").contains("--drop default,sound"));
     let small = refusal(&channels, "--audio none --codec av1 --ladder 48p");
     assert!(small.contains("too small for AV1"), "{small}");
 
@@ -389,6 +396,12 @@ fn what_cannot_be_kept_is_refused_with_advice() {
     fs::write(&pictures, segments.map(segment).concat()).unwrap();
     let args = format!("{SHORT} -i {} -c:s copy", pictures.display());
     let (_dir, source) = source(&args, "film.mkv");
-    assert!(refusal(&source, "").contains("use --package mkv"));
-    transcode_with(&source, "--package mkv");
+    let work = transcode_with(&source, "--drop none");
+    assert_eq!(
+        show(&work.film(), "stream=codec_name"),
+        "h264 hdmv_pgs_subtitle"
+    );
+    for package in ["--package mp4", "--package hls"] {
+        loses_with(package, &source, "unusable-subtitles", "subtitles");
+    }
 }

@@ -325,6 +325,7 @@ async fn an_unreadable_chunk_is_a_dead_letter_with_its_reason() {
             ..Settings::default()
         },
         spoil: Some(1),
+        package: None,
     };
     for start in 1..=2 {
         let film = start::start(&queue, QUEUE, &source, &request, &[])

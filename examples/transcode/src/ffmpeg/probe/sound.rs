@@ -18,6 +18,7 @@ pub(super) struct Sound {
     pub(super) span: AudioSpan,
     /// The later end of the samples and the packets, in seconds. A container can announce either.
     pub(super) stored_end_s: f64,
+    pub(super) packets: usize,
 }
 
 /// Decodes an audio track, and sets [`Track::changes_format`].
@@ -37,7 +38,9 @@ pub(super) fn read(
     let rate = track.sample_rate.map(|rate| f64::from(rate.get()));
     let (mut start_s, mut packets_end_s) = (f64::INFINITY, f64::NEG_INFINITY);
     let (mut frame_end_s, mut samples_end_s) = (None::<f64>, f64::NEG_INFINITY);
+    let mut packets = 0;
     let errors = tool::lines(command, |line| {
+        packets += usize::from(field(line, "flags").is_some());
         let discarded = field(line, "flags").is_some_and(|flags| flags.contains('D'));
         let number = |name| field(line, name).and_then(|v| v.parse::<f64>().ok());
         if let (false, Some(pts)) = (discarded, number("pts_time")) {
@@ -75,6 +78,7 @@ pub(super) fn read(
     let sound = (end_s >= start_s).then_some(Sound {
         span: AudioSpan { start_s, end_s },
         stored_end_s: end_s.max(packets_end_s),
+        packets,
     });
     Ok((sound, errors))
 }

@@ -3,6 +3,7 @@
 use super::VideoFrames;
 use crate::ffmpeg::streams::{Report, Streams};
 use crate::ffmpeg::tool::{self, Failure, Tools};
+use crate::film::appearance::HIDE_COLORS;
 use crate::film::property::Property;
 use std::path::Path;
 
@@ -83,7 +84,7 @@ fn is_transparent(tools: &Tools, file: &Path) -> Result<bool, Failure> {
         .arg(file)
         .args(["-map", "0:V:0", "-frames:v", "1", "-vf"])
         .arg(format!(
-            "format=rgba,alphaextract,signalstats,metadata={select}"
+            "{HIDE_COLORS},format=rgba,alphaextract,signalstats,metadata={select}"
         ))
         .args(["-fps_mode", "passthrough", "-f", "framecrc", "-"]);
     let mut is_found = false;

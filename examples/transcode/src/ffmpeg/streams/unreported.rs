@@ -1,6 +1,6 @@
-//! Adds to the report of ffprobe what only the header of an MP4 or Matroska file shows.
+//! Adds to the report of ffprobe what only the header of the file shows.
 
-use super::{ChapterReport, Report};
+use super::{ChapterReport, Report, origin};
 use crate::ffmpeg::probe::without_container_shape;
 use crate::ffmpeg::tool::{Failure, Tools};
 use crate::film::appearance::Crop;
@@ -14,10 +14,10 @@ const ROUNDING_MAX: f64 = 0.005;
 
 impl Report {
     pub(super) fn add_unreported(&mut self, tools: &Tools, file: &Path) -> Result<(), Failure> {
-        match self.format.format_name.split(',').next() {
-            Some("mov") => self.add_mp4(file),
-            Some("matroska") => self.add_matroska(tools, file)?,
-            _ => {}
+        match self.container() {
+            "mov" => self.add_mp4(file),
+            "matroska" => self.add_matroska(tools, file)?,
+            _ => self.origin = self.read_origin(file),
         }
         Ok(())
     }
@@ -26,6 +26,7 @@ impl Report {
         let Some(header) = matroska::Header::read(file) else {
             return Ok(());
         };
+        self.origin = origin::of_matroska(&header);
         tags::replace(&mut self.format.tags, header.tags);
         for (stream, track) in self.streams.iter_mut().zip(header.tracks) {
             tags::replace(&mut stream.tags, track.tags);
@@ -55,6 +56,7 @@ impl Report {
     }
 
     fn add_mp4(&mut self, file: &Path) {
+        self.is_open_ended = mp4::is_open_ended(file);
         let (own, tracks) = mp4::describe(file);
         // ffprobe gives the tags of a track to the file, and misreads some texts and languages.
         let read = own
@@ -72,6 +74,8 @@ impl Report {
                 stream.tags.remove("name");
                 tags::replace(&mut stream.tags, track.tags);
                 stream.crop = track.crop;
+                stream.display_end_s = track.end_s;
+                stream.has_second_view = track.has_second_view;
             }
         }
         self.return_tags_to_owners();

@@ -28,7 +28,7 @@ const MISNAMED: &str = "©aut artist ©des comment ©inf comment ©trk track";
 /// The tags of iTunes that ffprobe converts: covers, and a genre from a list.
 const CONVERTED: [&Kind; 2] = [b"covr", b"gnre"];
 /// The name of a cover in QuickTime.
-const ARTWORK: &str = "com.apple.quicktime.artwork";
+pub(super) const ARTWORK: &str = "com.apple.quicktime.artwork";
 /// The place of the values of free-form tags.
 const FREE_FORM: usize = u32::from_be_bytes(*b"----") as usize;
 /// The lowest code of a language that consists of letters. Lower ones are the languages of old Macs.

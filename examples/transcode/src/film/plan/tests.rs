@@ -25,17 +25,23 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
             video_tags: [].into(),
             properties: [].into(),
             chapters: Vec::new(),
+            codec: "h264".to_owned(),
+            origin: [].into(),
+            missing_tracks: Vec::new(),
+            has_other_audio: false,
         },
         frames: frames.to_vec(),
         incomplete: 0,
         end: last + (last - first) / (frames.len() as i64 - 1).max(1),
         packets: packets.to_vec(),
         untimed: false,
+        has_equal_times: false,
         from_packets: false,
         audio: Vec::new(),
         cues: Vec::new(),
         skipped_s: 0.0,
         damage: Vec::new(),
+        ends_abruptly: false,
     }
 }
 

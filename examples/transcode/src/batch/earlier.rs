@@ -1,0 +1,165 @@
+//! Relates the sources to the results of earlier commands: which names they keep, and which results follow a renamed source.
+
+use super::file::{File, shown};
+use super::names::{self, Claim};
+use super::output::Slot;
+use super::record::Record;
+use super::scan::{Found, Source};
+use super::{Batch, decide};
+use crate::film::cause::Cause;
+use futures::{StreamExt as _, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// Where the result of a film belongs.
+pub(super) struct Naming {
+    /// See [`names`]. The error is the reason why the film has none.
+    pub(super) stem: Result<PathBuf, String>,
+    /// Its result from the time when the source had another name.
+    pub(super) former: Option<Former>,
+}
+
+/// A result whose source has vanished.
+pub(super) struct Former {
+    pub(super) slot: Slot,
+    pub(super) record: Record,
+}
+
+impl Batch<'_> {
+    /// Returns the naming of each source.
+    pub(super) async fn name_all(&self, found: &Found) -> anyhow::Result<Vec<Naming>> {
+        let records = self.output.records().await?;
+        let stems = self.stems(found, &records).await;
+        let slots = |stem: &PathBuf| self.output.places(stem).into_iter().map(|place| place.good);
+        let used: BTreeSet<String> = stems
+            .iter()
+            .flatten()
+            .flat_map(slots)
+            .map(|slot| slot.record)
+            .collect();
+        let is_new = |stem: &PathBuf| slots(stem).all(|slot| !records.contains(&slot.record));
+        let mut orphans = Vec::new();
+        if stems.iter().flatten().any(is_new) {
+            orphans = self.orphans(found, records.difference(&used)).await;
+        }
+        let mut namings = Vec::new();
+        for (source, stem) in found.sources.iter().zip(stems) {
+            let mut former = None;
+            if stem.as_ref().is_ok_and(is_new) {
+                former = take_match(&mut orphans, &source.file).await;
+            }
+            namings.push(Naming { stem, former });
+        }
+        Ok(namings)
+    }
+
+    async fn stems(
+        &self,
+        found: &Found,
+        records: &BTreeSet<String>,
+    ) -> Vec<Result<PathBuf, String>> {
+        let films: Vec<&Source> = found
+            .sources
+            .iter()
+            .filter(|source| source.problem.is_none())
+            .collect();
+        let mut sharers: BTreeMap<String, usize> = BTreeMap::new();
+        let folded = |film: &Source| {
+            names::short_stem(&film.name)
+                .to_string_lossy()
+                .to_lowercase()
+        };
+        for film in &films {
+            *sharers.entry(folded(film)).or_default() += 1;
+        }
+        let mut claims = Vec::new();
+        for film in &films {
+            let claim = self.claim(film, sharers[&folded(film)] > 1, records).await;
+            claims.push((film.name.as_path(), claim));
+        }
+        let mut stems =
+            names::assign(&claims, &self.settings, self.output.ignores_case()).into_iter();
+        let stem = |source: &Source| {
+            if let Some(problem) = &source.problem {
+                return Err(problem.clone());
+            }
+            let stem = stems
+                .next()
+                .expect("each source without a problem has a claim");
+            stem.map_err(|rival| {
+                Cause::SameName.reason(format_args!(
+                    "the other is {}",
+                    shown(&found.as_named(films[rival]))
+                ))
+            })
+        };
+        found.sources.iter().map(stem).collect()
+    }
+
+    /// Reads as few records as possible, because each is a request to a bucket.
+    async fn claim(&self, film: &Source, has_rival: bool, records: &BTreeSet<String>) -> Claim {
+        let short = names::short_stem(&film.name);
+        let is_same_name = |source: &PathBuf| source.ends_with(&*film.name.to_string_lossy());
+        let of_long = self.recorded_sources(&film.name, records).await;
+        if short != film.name && of_long.iter().any(is_same_name) {
+            return Claim::Long;
+        }
+        if !has_rival {
+            return Claim::New;
+        }
+        let of_short = self.recorded_sources(&short, records).await;
+        if of_short.contains(&PathBuf::from(&*film.file.location().to_string_lossy())) {
+            Claim::Short
+        } else if of_short.iter().any(is_same_name) {
+            Claim::ShortAfterMove
+        } else {
+            Claim::New
+        }
+    }
+
+    /// Returns the sources of the results with this stem. The examination of the film reports a record that cannot be read.
+    async fn recorded_sources(&self, stem: &Path, records: &BTreeSet<String>) -> Vec<PathBuf> {
+        let mut sources = Vec::new();
+        for place in self.output.places(stem) {
+            if records.contains(&place.good.record)
+                && let Ok(Some(record)) = self.output.load(&place.good).await
+            {
+                sources.push(record.source.into());
+            }
+        }
+        sources
+    }
+
+    /// Returns those of these records whose source is gone from a directory that this command has read.
+    async fn orphans(&self, found: &Found, unused: impl Iterator<Item = &String>) -> Vec<Former> {
+        let orphan = async |name: &String| {
+            let record = self.output.load_record(name).await.ok()??;
+            let former_names = found.names_of_vanished(Path::new(&record.source));
+            let stems = former_names
+                .into_iter()
+                .flat_map(|name| [names::short_stem(name), name.to_owned()]);
+            let mut places = stems.flat_map(|stem| self.output.places(&stem));
+            let slot = places.find(|place| place.good.record == *name)?.good;
+            drop(places);
+            Some(Former { slot, record })
+        };
+        let orphans = stream::iter(unused).map(orphan).buffered(decide::AT_ONCE);
+        orphans.filter_map(std::future::ready).collect().await
+    }
+}
+
+/// Removes and returns the orphan whose source had the content of this one.
+async fn take_match(orphans: &mut Vec<Former>, source: &File) -> Option<Former> {
+    let size = source.size().ok()?;
+    if orphans
+        .iter()
+        .all(|orphan| orphan.record.content.size != size)
+    {
+        return None;
+    }
+    let content = source.content().await.ok()?;
+    let at = (orphans.iter()).position(|orphan| orphan.record.content.sha256 == content.sha256)?;
+    let mut former = orphans.swap_remove(at);
+    former.record.content = content;
+    Some(former)
+}

@@ -1,0 +1,243 @@
+//! One film from its request to its checked result.
+
+use crate::destination::Destination;
+use crate::ffmpeg::streams::{self, Streams};
+use crate::ffmpeg::{Failure, Tools};
+use crate::film::mp4::GalleryTags;
+use crate::film::settings::{Package, Settings};
+use crate::film::summary::Summary;
+use crate::film::tracks::Selection;
+use crate::film::{losses, recipe, verify};
+use crate::item::Request;
+use crate::job::start::{Film, find_film};
+use crate::job::{baseline, blocking};
+use crate::report::{self, Account, html};
+use crate::run::Task;
+use crate::say::Teller;
+use quorate_work_queue::Blobs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// Writes the tags that galleries read into the MP4 renditions in `dir`, unless they have them.
+pub(crate) fn add_gallery_tags(tools: &Tools, source: &Path, dir: &Path) -> Result<(), Failure> {
+    let streams = Streams::read(tools, source, &Selection::default())?;
+    let tags = GalleryTags::of_source(source, &streams);
+    let renditions = verify::files(dir)?;
+    renditions.iter().try_for_each(|(_, file)| tags.write(file))
+}
+
+/// Gives the renditions in `dir` the modification time of their source. For many old clips, it is the only date. Segments keep
+/// their own time, because web servers derive from it whether a cached copy is still valid.
+pub(crate) fn set_file_times(
+    dir: &Path,
+    package: Package,
+    modified: SystemTime,
+) -> anyhow::Result<()> {
+    if package.is_stream() {
+        return Ok(());
+    }
+    for (_, file) in verify::files(dir)? {
+        // Some network file systems refuse this, and the result is good without it.
+        let _best_effort = std::fs::File::options()
+            .write(true)
+            .open(file)?
+            .set_modified(modified);
+    }
+    Ok(())
+}
+
+/// Runs all checks of the result in the directory `result`. `settings` are those of the request: the workers write the
+/// summary, so its settings must not decide what the checks accept. The result of an older worker first gets the tags that it
+/// does not write.
+pub(crate) async fn check(
+    tools: &Tools,
+    source: &Path,
+    result: &Path,
+    summary: &Summary,
+    settings: &Settings,
+) -> anyhow::Result<verify::Verified> {
+    let (tools, source) = (tools.clone(), source.to_owned());
+    let (result, settings) = (result.to_owned(), settings.clone());
+    let lacks_tags =
+        summary.is_of_older_worker() && summary.recipe.settings.package() == Package::Mp4;
+    let mut verified = blocking(move || {
+        if lacks_tags {
+            add_gallery_tags(&tools, &source, &result)?;
+        }
+        verify::verify(
+            &tools,
+            &source,
+            &result,
+            &settings.tracks,
+            settings.accept_damage,
+        )
+    })
+    .await?;
+    verified.checks.extend(summary.quality_checks());
+    if summary.recipe.renditions.len() == 1 {
+        for check in &mut verified.checks {
+            check.rendition.clear();
+        }
+    }
+    Ok(verified)
+}
+
+/// Fails if the header of one film shows that it cannot be transcoded. Returns the form that its result will probably have.
+fn check_header(tools: &Tools, film: &Path, settings: &Settings) -> Result<Package, Failure> {
+    let streams = Streams::read(tools, film, &settings.tracks)?;
+    if !streams.missing_tracks.is_empty() {
+        streams::check_choice(tools, film, &settings.tracks)?;
+    }
+    recipe::check(&streams, settings)?;
+    Ok(losses::package(&streams, settings))
+}
+
+/// A film whose settings and destination were checked.
+pub struct Order {
+    tools: Tools,
+    /// The absolute path of the source.
+    pub source: PathBuf,
+    /// The payload of the first job.
+    pub request: Request,
+    /// The place of the result.
+    pub destination: Destination,
+    report: Option<PathBuf>,
+}
+
+impl Order {
+    /// Rejects everything that can be known before the film is decoded. The name of a file decides its form.
+    pub async fn new(
+        tools: &Tools,
+        task: &Task,
+        film: &Path,
+        output: &Path,
+    ) -> anyhow::Result<Self> {
+        let settings = task.settings_for(output);
+        let package = (!settings.is_directory()).then(|| settings.package());
+        Self::open(tools, task, film, output, package).await
+    }
+
+    /// Like [`Self::new`], for an `output` that the user has not named. Its extension changes if the film needs Matroska.
+    pub(crate) async fn with_default_name(
+        tools: &Tools,
+        task: &Task,
+        film: &Path,
+        output: &Path,
+    ) -> anyhow::Result<Self> {
+        Self::open(tools, task, film, output, None).await
+    }
+
+    async fn open(
+        tools: &Tools,
+        task: &Task,
+        film: &Path,
+        output: &Path,
+        package: Option<Package>,
+    ) -> anyhow::Result<Self> {
+        let source = find_film(film)?;
+        let request = Request {
+            settings: task.settings_for(output),
+            spoil: None,
+            package,
+        };
+        let destination = Destination::open(&source, output, &request.settings).await?;
+        let report = task.report.as_deref();
+        let report = report.map(|file| destination.check_report(&source, file));
+        let (own, file, wanted) = (tools.clone(), source.clone(), request.final_settings());
+        let package = blocking(move || check_header(&own, &file, &wanted)).await?;
+        let mut order = Self {
+            tools: tools.clone(),
+            source,
+            request,
+            destination,
+            report: report.transpose()?,
+        };
+        order.destination = order.destination_for(package).await?;
+        Ok(order)
+    }
+
+    /// Returns the place for the result if it has this form.
+    async fn destination_for(&self, package: Package) -> anyhow::Result<Destination> {
+        let requested = self.request.final_settings();
+        if requested.package.is_some() || requested.is_directory() || package == Package::Mp4 {
+            return Ok(self.destination.clone());
+        }
+        let path = self.destination.path().with_extension(package.extension());
+        Destination::open(&self.source, &path, &requested.with_package(package)).await
+    }
+
+    /// Fetches the result of a completed run, compares it with the source, and moves it to its destination. A result
+    /// that fails a check gets another name, so that it does not replace a good one.
+    pub async fn collect(&self, film: &Film, blobs: &Blobs) -> anyhow::Result<Account> {
+        let staging = self.destination.staging()?;
+        let summary = film.fetch(blobs, staging.path()).await?;
+        let mut jobs = film.jobs(None).await?;
+        // The queue may have removed a completed job.
+        if let Some(Ok(id)) = summary.join.as_deref().map(str::parse) {
+            jobs.extend(film.queue.get(id).await.ok());
+        }
+        let package = summary.recipe.settings.package();
+        let settings = &self.request.settings.with_package(package);
+        let verified = check(
+            &self.tools,
+            &self.source,
+            staging.path(),
+            &summary,
+            settings,
+        )
+        .await?;
+        let mut destination = self.destination_for(package).await?;
+        if !verify::all_passed(&verified.checks) {
+            destination = destination.for_failure(&self.source, settings).await?;
+        }
+        set_file_times(staging.path(), package, self.source.metadata()?.modified()?)?;
+        Ok(Account {
+            source: self.source.clone(),
+            source_bytes: self.source.metadata()?.len(),
+            film: destination.entry(settings.package()),
+            film_bytes: destination.publish(staging.path()).await?,
+            summary,
+            jobs,
+            checks: verified.checks,
+            checks_s: [verified.source_s, verified.film_s],
+        })
+    }
+
+    /// Prints the jobs, the renditions and the times, and writes the report. With `compare`, it also encodes the film with
+    /// one ffmpeg.
+    pub async fn conclude(
+        &self,
+        teller: &Teller,
+        account: &Account,
+        compare: bool,
+    ) -> anyhow::Result<()> {
+        let summary = &account.summary;
+        if let Some(file) = self.report.clone() {
+            let (tools, account) = (self.tools.clone(), account.clone());
+            blocking(move || html::write(&tools, &account, &file)).await?;
+        }
+        teller.line(format_args!("{}\n", report::jobs(&account.jobs)));
+        teller.line(format_args!("{}\n", report::renditions(summary)));
+        let excerpt = baseline::excerpt_s(summary).map(|it| format!(" (scaled from {it} s)"));
+        let excerpt = excerpt.unwrap_or_default();
+        let mut baselines = Vec::new();
+        for (threads, name) in [(0, "default threads"), (1, "one thread")] {
+            if compare {
+                let (tools, summary, source) =
+                    (self.tools.clone(), summary.clone(), self.source.clone());
+                let seconds =
+                    blocking(move || baseline::measure(&tools, &summary, &source, threads));
+                baselines.push((format!("one ffmpeg, {name}{excerpt}"), seconds.await?));
+            }
+        }
+        teller.line(format_args!("{}\n", report::speed(account, &baselines)));
+        for note in summary.notes() {
+            teller.fact(note);
+        }
+        teller.fact(format_args!("the film: {}", account.film.display()));
+        if let Some(file) = &self.report {
+            teller.fact(format_args!("the report: {}", file.display()));
+        }
+        Ok(())
+    }
+}
