@@ -13,21 +13,23 @@ HOST := $(shell rustc -vV 2> /dev/null | sed -n 's/^host: //p')
 BIN := $(abspath $(TARGET))/$(HOST)/debug
 # Programs that the tests need, and that this host lacks.
 TOOLS := $(abspath $(TARGET))/tools
-# The film of `make demo`. The shell reads it, so that its name can contain any character.
+# The film of `make demo`, and the directory of `make test-films`. The shell reads them, so that their names can contain any character.
 override INPUT := $(value INPUT)
 export INPUT
+override FILMS := $(value FILMS)
+export FILMS
 # The demo is built once, so it skips the extra work that makes a second build faster.
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --locked --target-dir "$(TARGET)" --no-default-features -p transcode
 RUN_STEPS = MAKE=$(MAKE) tools/run-steps.sh
 
-.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-rabbitmq bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-move bench-postgres lint features package install-test deny clean
+.PHONY: help compilers setup check test-full build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images docs e2e demo demo-ladder test test-films compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-rabbitmq bench-nats bench-etcd bench-python bench-snakemake bench-containers bench-move bench-postgres lint features package install-test deny clean
 
 include tests/steps.mk tests/soak.mk
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1|/' | awk -F'|' '{ printf "make %-16s %s\n", $$1, $$2 }'
 
-build check demo demo-ladder test test-full: compilers
+build check demo demo-ladder test test-films test-full: compilers
 compilers:
 	@command -v $(firstword $(CARGO)) > /dev/null || { echo 'Rust is missing; install it from https://rustup.rs' >&2; exit 1; }
 	@command -v $(firstword $(CC)) > /dev/null || { echo 'a C compiler is missing; install gcc or clang' >&2; exit 1; }
@@ -116,6 +118,14 @@ test: ## run the tests that need only Rust: units, models, sockets, killed proce
 test-full: ## run what `make test ALL=1` leaves out: more seeds and faults, the benchmarks, a browser, all containers, Kubernetes
 	@tools/setup.sh full || true
 	$(RUN_STEPS) $(FULL_STEPS)
+
+test-films: ## convert a directory of real films, and count the successes; FILMS=DIR; FFMPEG=oldest or newest selects a version of `make setup`; OPTIONS go to `transcode run`
+	[ -d "$$FILMS" ] || { echo 'name a directory of films: make test-films FILMS=DIR' >&2; exit 2; }
+	ffmpeg=$(if $(FFMPEG),"$(TOOLS)/ffmpeg-$(FFMPEG)/bin",$$(tools/install-ffmpeg.sh))
+	[ -x "$$ffmpeg/ffmpeg" ] || { echo 'FFMPEG must be oldest or newest, which make setup installs' >&2; exit 116; }
+	tools/find-program.sh exiftool > /dev/null 2>&1 || tools/install-conda.sh exiftool exiftool=13.54 > /dev/null
+	$(if $(BINARIES),,$(BUILD_DEMO))
+	PATH=$$ffmpeg:$$PATH examples/transcode/tests/library.py "$(or $(BINARIES),$(TARGET)/debug)/transcode" "$$FILMS" $(OPTIONS)
 
 compat: compat-rust compat-programs ## check that all that the released versions offer still exists: Rust items, routes, methods, flags, settings, metrics, Python names, chart values
 

@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-pipelines-long test-batch-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -24,9 +24,10 @@ $(STEPS): export PROPTEST_RNG_SEED ?= 1
 TEST_TIMEOUT ?= 60m
 TEST := $(CARGO) test --locked --no-fail-fast --config 'target.$(HOST).runner="timeout --foreground --verbose $(TEST_TIMEOUT)"'
 TEST_ALL := $(TEST) --workspace --all-features
-# CI transcodes the first of these films, `make test-full` the others, and `make soak` all that exist.
+# CI transcodes the first of these films with the ffmpeg of the host, and the others with the oldest and the newest one.
+# `make test-full` transcodes all films with those two, and `make soak` repeats them with each codec and package.
 FILM := the_test_film_keeps
-MORE_FILMS := h264_with_b_frames_sound a_film_joined_wrongly one_decode
+VERSION_FILMS := the_picture_can_start_just_before a_last_frame_of_one_millisecond frames_that_share_a_time unusual_tags
 CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }
@@ -97,7 +98,6 @@ test-cgroup: test-build-all
 
 test-long: test-build-all
 	$(TEST_ALL) --test benchmarks -- --include-ignored
-	$(TEST_ALL) --test films -- --include-ignored $(MORE_FILMS)
 
 test-simulations: test-build-all
 	$(BIN)/simulate --seeds 100
@@ -146,9 +146,19 @@ test-pipelines-long: test-build-all
 	tests/pipelines/sequences.py $(BIN)/quorate --modes bucket --seed 200 --steps 20
 
 test-batch test-batch-long: test-build-all
-	$(call NEEDS,python3)
+	$(call NEEDS,python3 exiftool)
 	$(USE_FFMPEG)
 	$(TEST_BATCH) $(BIN)/transcode $(if $(filter %-long,$@),--quorate $(BIN)/quorate --full)
+
+test-ffmpeg test-ffmpeg-long: test-build-all
+	$(call NEEDS,python3 exiftool)
+	for version in oldest newest; do
+	    export TEST_FFMPEG=$(TOOLS)/ffmpeg-$$version/bin/ffmpeg
+	    [ -x "$$TEST_FFMPEG" ] || { echo "the $$version ffmpeg is missing; run make setup" >&2; exit 116; }
+	    "$$TEST_FFMPEG" -version | sed -n 1p
+	    $(TEST_ALL) --quiet --test films -- --include-ignored $(if $(filter %-long,$@),--skip each_codec_and_package,$(VERSION_FILMS))
+	    $(TEST_BATCH) $(BIN)/transcode --ffmpeg "$$TEST_FFMPEG" $(if $(filter %-long,$@),--full,--only phone_clip)
+	done
 
 # ENGINE=podman runs the same tests with Podman.
 test-images test-images-long: test-build-all

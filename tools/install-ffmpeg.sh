@@ -46,11 +46,11 @@ from_debian_archives() {
     chmod +x "$own"/bin/*
 }
 
-# The tests of the transcoder know versions up to 8. Only the builds under the GPL have libx264.
+# The tests of the transcoder know versions up to 9. Only the builds under the GPL have libx264.
 # The links keep the other programs of the environment out of PATH.
 from_conda_forge() {
     conda=$(command -v micromamba || command -v mamba || command -v conda) || return
-    "$conda" create --quiet --yes --prefix "$own/conda" --override-channels --channel conda-forge 'ffmpeg=8.*=gpl*' || return
+    "$conda" create --quiet --yes --prefix "$own/conda" --override-channels --channel conda-forge 'ffmpeg=9.*=gpl*' || return
     mkdir "$own/bin" && ln -s ../conda/bin/{ffmpeg,ffprobe} "$own/bin"
 }
 

@@ -18,6 +18,9 @@ install_python() {
 
 need 'Python 3.11 or newer with venv' install_python
 need ffmpeg tools/install-ffmpeg.sh
+need 'the oldest ffmpeg (from micromamba)' tools/install-conda.sh ffmpeg-oldest 'ffmpeg=5.1.2=gpl*'
+need 'the newest ffmpeg (from micromamba)' tools/install-conda.sh ffmpeg-newest 'ffmpeg=9.0.2=gpl*'
+need 'exiftool (from micromamba)' tools/install-conda.sh exiftool exiftool=13.54
 need PostgreSQL tools/install-postgres.sh
 # The libraries come first, because the script stops at the package with the program.
 need PgBouncer tools/unpack-debian-program.sh pgbouncer libc-ares2 libcares2 libevent-2.1-7 libevent-2.1-7t64 pgbouncer

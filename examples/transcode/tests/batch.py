@@ -17,7 +17,9 @@ import traceback
 from contextlib import suppress
 from pathlib import Path
 
-from batch_fixture import ROOT, Bucket, Case, Command, open_case, packets, until
+import batch_library
+import batch_upgrade
+from batch_fixture import ROOT, Case, Command, open_bucket, open_case, packets, until
 
 REFUSED = 65
 
@@ -65,14 +67,10 @@ def folder(case: Case) -> None:
 
 def refusals(case: Case) -> None:
     """A batch that cannot succeed is refused with its reason, and creates nothing."""
-    content = case.film("in/a.mp4").path.read_bytes()
-    for name in "twins/a.mp4", "twins/a.MOV":
-        case.write(name, content)
+    case.film("in/a.mp4")
     case.write("texts/a.srt")
     before = case.snapshot()
     for paths, *words in (
-        ("twins --output out", "a.mp4", "a.MOV"),
-        ("in/a.mp4 twins/a.mp4 --output out", "in/a.mp4", "twins/a.mp4"),
         ("in missing --output out", "missing"),
         ("texts --output out", "film"),
         ("in --output in",),
@@ -434,14 +432,6 @@ def cluster(case: Case) -> None:
     case.check_results(results)
 
 
-def open_bucket(case: Case, objects: dict[str, Path]) -> Bucket:
-    bucket = Bucket(case.stack)
-    case.env |= {name: value for name, value in bucket.env.items() if name.startswith("AWS_")}
-    for key, path in objects.items():
-        bucket.evaluate(f"s3.upload_file({str(path)!r}, 'films', {key!r})")
-    return bucket
-
-
 def from_bucket(case: Case) -> None:
     """A prefix in a bucket is read like a directory."""
     film, paths = case.film("a.mkv"), "s3://films/in --output out"
@@ -482,10 +472,11 @@ def pipeline(case: Case) -> None:
     assert frames == [it.rate * it.seconds for it in films], f"{case.results()} have {frames} frames"
 
 
-QUICK = [folder, refusals, dry_run, foreign_file]
+QUICK = [folder, refusals, dry_run, foreign_file, batch_upgrade.upgrade]
 ALL = [*QUICK, late_foreign_file, ctrl_c, space, skips, edited_result, other_source, ladder, failed_check, damage]
 ALL += [obstacle, refused_space, full_disk, missing_encoder]
 ALL += [changing_source, report, one_film, lock, terminal, cluster, from_bucket, to_bucket, pipeline]
+ALL += [*batch_library.ALL, batch_upgrade.upgrade_years_later]
 
 
 def main() -> None:
@@ -493,10 +484,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("transcode", type=Path)
     parser.add_argument("--quorate", type=Path, help="by default in the directory of transcode")
+    parser.add_argument("--ffmpeg", type=Path, help="another ffmpeg than that on the PATH, next to its ffprobe")
     parser.add_argument("--full", action="store_true")
     parser.add_argument("--only", action="append", choices=tests, default=[])
     arguments = parser.parse_args()
     quorate = arguments.quorate or arguments.transcode.with_name("quorate")
+    if arguments.ffmpeg:
+        os.environ["PATH"] = f"{arguments.ffmpeg.absolute().parent}:{os.environ['PATH']}"
     # A background job of a shell ignores SIGINT, and its children would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     failed = []

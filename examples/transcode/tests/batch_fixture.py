@@ -23,7 +23,7 @@ from blob_stores import Bucket, files_below
 from films import timestamps
 from support import ROOT, TIMEOUT, Server, run, until
 
-__all__ = ["ROOT", "Bucket", "Case", "Command", "open_case", "packets", "until"]
+__all__ = ["ROOT", "Case", "Command", "open_bucket", "open_case", "packets", "run", "until"]
 
 # A hold lasts longer than any timeout, so that it cannot hide an ffmpeg that survives its worker.
 WRAPPER = """#!/bin/sh
@@ -111,13 +111,13 @@ class Case:
         path.write_bytes(content)
         return path
 
-    def film(self, name: str, seconds: int = 1, sound: bool = False) -> Film:
-        """Writes a film that shares no picture with another one."""
+    def film(self, name: str, seconds: int = 1, sound: bool = False, inputs: str = "", more: str = "") -> Film:
+        """Writes a film that shares no picture with another one. ffmpeg gets further `inputs`, and `more` options."""
         self.rate += 1
         draft = self.base / f"draft{Path(name).suffix or '.mp4'}"
         options = f"-nostdin -y -f lavfi -i testsrc2=s=256x144:r={self.rate}:d={seconds},hue=h={self.rate * 7}"
-        options += f" -f lavfi -i sine=d={seconds} -c:a aac" if sound else ""
-        options += f" -c:v libx264 -threads 1 -preset veryfast -crf 1 -g {self.rate} -sc_threshold 0"
+        options += f" -f lavfi -i sine=d={seconds} {inputs} -c:a aac" if sound else f" {inputs}"
+        options += f" -c:v libx264 -threads 1 -preset veryfast -crf 1 -g {self.rate} -sc_threshold 0 {more}"
         run("ffmpeg", *options.split(), draft)
         return Film(self.write(name, draft.read_bytes()), self.rate, seconds)
 
@@ -141,10 +141,19 @@ class Case:
 
     def start(self, *options: str, paths: str = "in --output out", terminal: int | None = None) -> Command:
         """Starts `transcode run`, and resets the count of the encodes."""
-        for link in (self.control / "encodes").iterdir():
-            link.unlink()
+        self.reset_encodes()
         arguments = [*paths.split(), *self.connection, "--preset=ultrafast", "--chunk-seconds=1", *options]
         return self.spawn(self.transcode, "run", *arguments, terminal=terminal)
+
+    def follow_advice(self, command: Command, option: str) -> Command:
+        """Runs the one command with this option that a summary advises, as a shell would."""
+        (advice,) = (it for it in re.findall(r"^  (\S*transcode run .*)", command.text(), re.MULTILINE) if option in it)
+        self.reset_encodes()
+        return self.spawn("bash", "-c", advice)
+
+    def reset_encodes(self) -> None:
+        for link in (self.control / "encodes").iterdir():
+            link.unlink()
 
     def start_cluster(self) -> None:
         server = Server(self.stack, "work-queue", self.base / "server")
@@ -222,6 +231,14 @@ class Case:
     def check_no_state(self) -> None:
         left = [*self.dir.glob(".quorate/transcode/*/"), *self.base.glob("tmp/*")]
         assert not left, f"left behind: {left}"
+
+
+def open_bucket(case: Case, objects: dict[str, Path]) -> Bucket:
+    bucket = Bucket(case.stack)
+    case.env |= {name: value for name, value in bucket.env.items() if name.startswith("AWS_")}
+    for key, path in objects.items():
+        bucket.evaluate(f"s3.upload_file({str(path)!r}, 'films', {key!r})")
+    return bucket
 
 
 @contextmanager
