@@ -21,6 +21,7 @@ PROGRAMS = [
     "quorate-leader-election",
     "quorate-scatter-gather",
     "quorate-work-queue",
+    "transcode",
 ]
 # Ends the wait for a program that hangs.
 WAIT_SECONDS_MAX = 120
