@@ -120,7 +120,7 @@ test-full: ## run what `make test ALL=1` leaves out: more seeds and faults, the 
 	$(RUN_STEPS) $(FULL_STEPS)
 
 test-films: ## convert a directory of real films, and count the successes; FILMS=DIR; FFMPEG=oldest or newest selects a version of `make setup`; OPTIONS go to `transcode run`
-	[ -d "$$FILMS" ] || { echo 'name a directory of films: make test-films FILMS=DIR' >&2; exit 2; }
+	@[ -d "$$FILMS" ] || { echo 'name a directory of films: make test-films FILMS=DIR' >&2; exit 2; }
 	ffmpeg=$(if $(FFMPEG),"$(TOOLS)/ffmpeg-$(FFMPEG)/bin",$$(tools/install-ffmpeg.sh))
 	[ -x "$$ffmpeg/ffmpeg" ] || { echo 'FFMPEG must be oldest or newest, which make setup installs' >&2; exit 116; }
 	tools/find-program.sh exiftool > /dev/null 2>&1 || tools/install-conda.sh exiftool exiftool=13.54 > /dev/null

@@ -37,13 +37,14 @@ pub(crate) fn set_file_times(
         return Ok(());
     }
     for (_, file) in verify::files(dir)? {
-        // Some network file systems refuse this, and the result is good without it.
-        let _best_effort = std::fs::File::options()
-            .write(true)
-            .open(file)?
-            .set_modified(modified);
+        set_file_time(&file, modified);
     }
     Ok(())
+}
+
+pub(crate) fn set_file_time(file: &Path, modified: SystemTime) {
+    // Some network file systems refuse this, and the result is good without it.
+    let _best_effort = std::fs::File::open(file).and_then(|file| file.set_modified(modified));
 }
 
 /// Runs all checks of the result in the directory `result`. `settings` are those of the request: the workers write the

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import device_films
 from batch_fixture import Case, Command, Film, open_bucket, run
-from gallery import lost_facts, seen_by_gallery
+from gallery import exiftool, lost_facts, seen_by_gallery
 
 
 def tracks(film: Path) -> list[str]:
@@ -57,6 +57,19 @@ def other_cameras(case: Case) -> None:
     assert not lost_facts(camcorder, case.dir / "out/00001.mkv")
 
 
+def edited_places(case: Case) -> None:
+    """A place that an editor has corrected in the source stays corrected, and one that it removes from the result is gone."""
+    corrected = case.film("in/corrected.mp4", more="-metadata location=-33.8584-070.2945/")
+    exiftool("-overwrite_original", "-GPSCoordinates=1.5, 2.5", corrected.path)
+    device_films.iphone(case, "in/phone.MOV")
+    case.start().ends(done=2)
+    assert seen_by_gallery(case.dir / "out/corrected.mp4") == {"latitude": "1.5", "longitude": "2.5"}
+    result = case.dir / "out/phone.mp4"
+    assert b"+48.8577" in result.read_bytes()
+    exiftool("-overwrite_original", "-gps*=", result)
+    assert b"+48.8577" not in result.read_bytes()
+
+
 def containers(case: Case) -> None:
     """A film whose subtitles MP4 cannot hold becomes Matroska, unless an option or an extension asks for MP4."""
     plain, anime = case.film("in/plain.mkv"), device_films.overlapping_cues(case, "in/anime.mkv")
@@ -68,6 +81,12 @@ def containers(case: Case) -> None:
     repeats(case, unchanged=2)
     repeats(case, "--subtitles=none", films=(anime,), unchanged=1)
     assert case.frames("out/anime.mp4") and not tracks(case.dir / "out/anime.mp4")
+    assert not (case.dir / "out/anime.mkv").exists()
+    # The result of another film with that path stays.
+    other = device_films.overlapping_cues(case, "in/plain.mkv")
+    repeats(case, films=(other, anime), unchanged=0)
+    case.check_results({"plain.mp4": plain, "plain.mkv": other, "anime.mkv": anime})
+    repeats(case, unchanged=2)
     for paths, result in ("in/anime.mkv", "anime.quorate.mkv"), ("in/anime.mkv --output one.mp4", "one.mp4"):
         first = case.start("--no-compare", paths=paths).exits(0)
         assert ("overlaps between subtitles" in first.text()) == result.endswith("mp4")
@@ -114,9 +133,11 @@ def same_stem(case: Case) -> None:
     first.path.unlink()
     fourth.path.unlink()
     repeats(case, unchanged=2)
+    results["b.avi.mp4"] = case.film("in/b.avi", more="-bf 0")
+    case.start().ends(done=1, unchanged=2)
     case.film("other/a.mp4")
     results["c.mp4"] = case.film("other/c.mp4")
-    assert "2 films have the same name" in case.start(paths="in other --output out").ends(1, 1, 2).text()
+    assert "2 films have the same name" in case.start(paths="in other --output out").ends(1, 2, 2).text()
     case.check_results(results)
 
 
@@ -156,7 +177,9 @@ def renamed_in_bucket(case: Case) -> None:
     before = {it for it in bucket.names() if it.startswith("out/a/")}
     film.path.rename(case.dir / "in/b.mp4")
     assert case.start("--package=dash", paths=paths).ends(unchanged=1).lines("moved")
-    assert {it for it in bucket.names() if it.startswith(("out/a", "out/b"))} == {it.replace("/a/", "/b/") for it in before}
+    assert {it for it in bucket.names() if it.startswith(("out/a", "out/b"))} == {
+        it.replace("/a/", "/b/") for it in before
+    }
     case.start(paths="s3://films/in --output out").ends(done=1)
     case.start("--subtitles=none", paths="s3://films/in --output out").ends(unchanged=1)
 
@@ -172,12 +195,19 @@ def advice(case: Case) -> None:
     recording = device_films.interrupted_recording(case, "in/recording.mkv")
     case.write("in/empty.mp4", b"")
     first = case.start().ends(done=2, failed=4)
-    for words in "2 films need an option", "1 film is damaged", "1 film is not readable", "ends abruptly", "in/good.mp4":
+    for words in (
+        "2 films need an option",
+        "1 film is damaged",
+        "1 film is not readable",
+        "ends abruptly",
+        "in/good.mp4",
+    ):
         assert first.text().count(words) == 1, words
     assert case.frames("out/recording.mp4") == 2 * recording.rate - 1
     second_run = case.follow_advice(first, "--drop").ends(done=2, unchanged=2, failed=2)
     case.check_encoded(*dashcams)
     case.follow_advice(second_run, "--accept-damage").ends(done=1, unchanged=4, failed=1)
+    case.start().ends(unchanged=5, failed=1)
 
     case.film("tiny/small.mp4", more="-s 48x32")
     refused = case.start("--codec=av1", paths="tiny --output av1").ends(failed=1)
@@ -185,4 +215,15 @@ def advice(case: Case) -> None:
     assert (case.dir / "av1/h264/small.mp4").exists()
 
 
-ALL = [phone_clip, other_cameras, containers, languages, small_changes, same_stem, renamed_sources, renamed_in_bucket, advice]
+ALL = [
+    phone_clip,
+    other_cameras,
+    edited_places,
+    containers,
+    languages,
+    small_changes,
+    same_stem,
+    renamed_sources,
+    renamed_in_bucket,
+    advice,
+]

@@ -58,6 +58,8 @@ def upgrade(case: Case) -> None:
     case.check_encoded()
     for name in "phone", "data":
         assert not lost_facts(case.dir / f"in/{name}.MOV", case.dir / f"out/{name}.mp4")
+    for source in case.dir.glob("in/p*"):
+        assert (case.dir / f"out/{source.stem}.mp4").stat().st_mtime_ns == source.stat().st_mtime_ns, source
     case.start("--subtitles=1").ends(unchanged=6)
     assert "is unchanged" in case.start(paths=ONE_FILM).exits(0).text()
     case.check_no_state()

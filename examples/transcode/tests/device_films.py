@@ -62,6 +62,8 @@ def camcorder(case: Case, name: str) -> Path:
     stream = re.sub(rb"(?=\0\0\x01[\x06\x65])", lambda _: message, raw.path.read_bytes())
     raw.path.write_bytes(stream)
     path = case.write(name)
-    options = ["-c", "copy", "-bsf:v", f"setts=ts=N/{raw.rate}/TB", "-f", "mpegts", "-mpegts_m2ts_mode", "1"]
-    run("ffmpeg", "-nostdin", "-y", "-r", str(raw.rate), "-i", raw.path, *options, path)
+    # The packets of a raw stream have no times. MP4 gets them from the rate.
+    timed = case.base / "timed.mp4"
+    run("ffmpeg", "-nostdin", "-y", "-r", raw.rate, "-i", raw.path, "-c", "copy", timed)
+    run("ffmpeg", "-nostdin", "-y", "-i", timed, "-c", "copy", "-f", "mpegts", "-mpegts_m2ts_mode", "1", path)
     return path

@@ -26,14 +26,17 @@ def find_exiftool() -> Path:
     return Path(subprocess.check_output([script, "exiftool"], text=True).strip())
 
 
+def exiftool(*arguments: str | Path) -> bytes:
+    program = find_exiftool()
+    # That of conda-forge needs the perl next to it.
+    env = os.environ | {"PATH": f"{program.parent}:{os.defpath}"}
+    return subprocess.run([program, *arguments], env=env, capture_output=True, check=False).stdout
+
+
 def seen_by_gallery(film: Path) -> dict[str, str]:
     # With a #, exiftool prints a number.
     names = [f"-{name}{'#' * name.startswith('GPS')}" for tags in FACTS.values() for name in tags]
-    exiftool = find_exiftool()
-    # That of conda-forge needs the perl next to it.
-    env = os.environ | {"PATH": f"{exiftool.parent}:{os.defpath}"}
-    printed = subprocess.run([exiftool, "-json", *names, film.absolute()], env=env, capture_output=True, check=False)
-    tags = json.loads(printed.stdout or "[{}]")[0]
+    tags = json.loads(exiftool("-json", *names, film.absolute()))[0]
     facts = {}
     for fact, candidates in FACTS.items():
         values = [text for name in candidates if (text := plain(tags.get(name, "")))]
@@ -54,4 +57,9 @@ def plain(value: object) -> str:
 def lost_facts(source: Path, result: Path) -> list[str]:
     """Returns the facts of a source that a gallery does not find in its result."""
     found = seen_by_gallery(result)
-    return [fact for fact, value in seen_by_gallery(source).items() if found.get(fact) != value]
+    wanted = seen_by_gallery(source)
+    # exiftool reads the time of Matroska in UTC, and then the local one under the same name.
+    if result.suffix == ".mkv":
+        times = exiftool("-a", "-s3", "-DateTimeOriginal", result.absolute()).decode().splitlines()
+        found |= {"time": time for time in map(plain, times) if time == wanted.get("time")}
+    return [fact for fact, value in wanted.items() if found.get(fact) != value]

@@ -4,7 +4,7 @@ use super::earlier::{Former, Naming};
 use super::file::{Content, File, short_hash, shown};
 use super::output::{Place, Slot};
 use super::record::{self, Files, Record};
-use super::tally::{Row, State};
+use super::tally::{Facts, Row, State};
 use super::{Batch, renew, sameness};
 use crate::ffmpeg::streams::{self, Streams};
 use crate::film::cause::Cause;
@@ -115,17 +115,13 @@ impl Batch<'_> {
             }
         }
         let mut results = Vec::new();
-        for (place, slot) in task.places.iter().zip(&good_slots) {
+        for (place, slot) in task.places.clone().iter().zip(&good_slots) {
             let record = self.output.load(slot).await?;
             match self.compare(task.source, slot, record.as_ref()).await {
                 Ok(State::Unchanged(facts)) => {
                     self.name_result(row, place);
-                    if !(self.options.renew && facts.lacks_tags) {
-                        return Ok(State::Unchanged(facts));
-                    }
-                    row.missing_tracks = Some(facts.missing_tracks);
-                    task.to_renew = Some(place.good.clone());
-                    return Ok(State::Waiting("only the tags"));
+                    row.missing_tracks = Some(facts.missing_tracks.clone());
+                    return self.finished(task, &place.good, facts).await;
                 }
                 state => results.push((record, state)),
             }
@@ -158,6 +154,23 @@ impl Batch<'_> {
         }
         self.name_result(row, task.place(package));
         results.swap_remove(task.position(package)).1
+    }
+
+    /// Returns the state of a film that has a good result.
+    async fn finished(
+        &self,
+        task: &mut Task<'_>,
+        slot: &Slot,
+        facts: Facts,
+    ) -> anyhow::Result<State> {
+        if self.options.renew && facts.lacks_tags {
+            task.to_renew = Some(slot.clone());
+            return Ok(State::Waiting("only the tags"));
+        }
+        if self.options.renew {
+            self.renew_time(task.source, slot).await?;
+        }
+        Ok(State::Unchanged(facts))
     }
 
     pub(super) fn name_result(&self, row: &mut Row, place: &Place) {
@@ -225,7 +238,7 @@ impl Batch<'_> {
             ensure!(
                 record.source == location,
                 Cause::NameTaken.refusal(format_args!(
-                    "{} is the result of another film, {}, which needs its own --output",
+                    "{} is the result of another film, {}",
                     shown(&self.output.as_named(slot)),
                     shown(record.source.as_ref())
                 ))

@@ -8,7 +8,7 @@ use super::scan::{Found, Source};
 use super::{Batch, decide};
 use crate::film::cause::Cause;
 use futures::{StreamExt as _, stream};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Where the result of a film belongs.
@@ -63,20 +63,9 @@ impl Batch<'_> {
             .iter()
             .filter(|source| source.problem.is_none())
             .collect();
-        let mut sharers: BTreeMap<String, usize> = BTreeMap::new();
-        let folded = |film: &Source| {
-            names::short_stem(&film.name)
-                .to_string_lossy()
-                .to_lowercase()
-        };
-        for film in &films {
-            *sharers.entry(folded(film)).or_default() += 1;
-        }
-        let mut claims = Vec::new();
-        for film in &films {
-            let claim = self.claim(film, sharers[&folded(film)] > 1, records).await;
-            claims.push((film.name.as_path(), claim));
-        }
+        let claims = stream::iter(&films)
+            .map(async |film| (film.name.as_path(), self.claim(film, records).await));
+        let claims: Vec<(&Path, Claim)> = claims.buffered(decide::AT_ONCE).collect().await;
         let mut stems =
             names::assign(&claims, &self.settings, self.output.ignores_case()).into_iter();
         let stem = |source: &Source| {
@@ -96,38 +85,48 @@ impl Batch<'_> {
         found.sources.iter().map(stem).collect()
     }
 
-    /// Reads as few records as possible, because each is a request to a bucket.
-    async fn claim(&self, film: &Source, has_rival: bool, records: &BTreeSet<String>) -> Claim {
+    async fn claim(&self, film: &Source, records: &BTreeSet<String>) -> Claim {
         let short = names::short_stem(&film.name);
-        let is_same_name = |source: &PathBuf| source.ends_with(&*film.name.to_string_lossy());
-        let of_long = self.recorded_sources(&film.name, records).await;
-        if short != film.name && of_long.iter().any(is_same_name) {
+        let has_same_name =
+            |record: &Record| Path::new(&record.source).ends_with(&*film.name.to_string_lossy());
+        if short != film.name
+            && self
+                .records_of(&film.name, records)
+                .await
+                .iter()
+                .any(has_same_name)
+        {
             return Claim::Long;
         }
-        if !has_rival {
-            return Claim::New;
+        let mut of_short = self.records_of(&short, records).await;
+        let location = film.file.location();
+        if of_short
+            .iter()
+            .any(|record| record.source == location.to_string_lossy())
+        {
+            return Claim::Short;
         }
-        let of_short = self.recorded_sources(&short, records).await;
-        if of_short.contains(&PathBuf::from(&*film.file.location().to_string_lossy())) {
-            Claim::Short
-        } else if of_short.iter().any(is_same_name) {
-            Claim::ShortAfterMove
-        } else {
-            Claim::New
+        if of_short.iter().any(has_same_name) {
+            return Claim::ShortAfterMove;
         }
-    }
-
-    /// Returns the sources of the results with this stem. The examination of the film reports a record that cannot be read.
-    async fn recorded_sources(&self, stem: &Path, records: &BTreeSet<String>) -> Vec<PathBuf> {
-        let mut sources = Vec::new();
-        for place in self.output.places(stem) {
-            if records.contains(&place.good.record)
-                && let Ok(Some(record)) = self.output.load(&place.good).await
-            {
-                sources.push(record.source.into());
+        // A film with another extension has the name, unless it is this one.
+        for record in &mut of_short {
+            if !film.file.has(&mut record.content).await.unwrap_or(true) {
+                return Claim::Long;
             }
         }
-        sources
+        Claim::New
+    }
+
+    /// Returns the records of the results with this stem. The examination of the film reports one that cannot be read.
+    async fn records_of(&self, stem: &Path, records: &BTreeSet<String>) -> Vec<Record> {
+        let mut found = Vec::new();
+        for place in self.output.places(stem) {
+            if records.contains(&place.good.record) {
+                found.extend(self.output.load(&place.good).await.unwrap_or_default());
+            }
+        }
+        found
     }
 
     /// Returns those of these records whose source is gone from a directory that this command has read.

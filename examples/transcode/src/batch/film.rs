@@ -160,25 +160,30 @@ impl Batch<'_> {
         let place = task.place(package);
         let mut settings = self.settings.clone();
         settings.accept_damage = verify::accepts_damage(checks);
+        let sha256 = content.sha256.clone();
         let mut record = Record::new(task.source, content, settings, Ok(facts.clone()));
         record.package = Some(package);
         order::set_file_times(dir, package, task.source.modified()?)?;
         self.screen
             .update(task.at, |row| self.name_result(row, place));
         self.output.deliver(&place.good, record, dir).await?;
-        if let Err(error) = self.remove_outdated(task, place).await {
+        if let Err(error) = self.remove_outdated(task, place, &sha256).await {
             self.screen
                 .line(format_args!("An earlier result stays: {error:#}"));
         }
         Ok(facts)
     }
 
-    /// Removes the failures of a film that now has a good result, and a result that an earlier command gave the other container.
-    async fn remove_outdated(&self, task: &Task<'_>, current: &Place) -> anyhow::Result<()> {
-        let location = task.source.location();
-        let is_replaced = |record: Record| {
-            record.settings.package.is_none() && record.source == location.to_string_lossy()
-        };
+    /// Removes the failures of a film that now has a good result, and its result in the other container if no option has asked
+    /// for that. `sha256` is the hash of the source, because the result of another film must stay.
+    async fn remove_outdated(
+        &self,
+        task: &Task<'_>,
+        current: &Place,
+        sha256: &str,
+    ) -> anyhow::Result<()> {
+        let is_replaced =
+            |record: Record| record.settings.package.is_none() && record.content.sha256 == sha256;
         for place in &task.places {
             self.output.remove(&place.failed).await?;
             if place.package != current.package
@@ -189,6 +194,9 @@ impl Batch<'_> {
                     .is_some_and(is_replaced)
             {
                 self.output.remove(&place.good).await?;
+                let [old, new] =
+                    [place, current].map(|place| shown(&self.output.as_named(&place.good)));
+                self.screen.line(format_args!("{new} replaces {old}"));
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 /// What the records say about the stems of a film. A later value is the better claim to the short stem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Claim {
-    /// It has a result with its long stem, which it keeps.
+    /// It has a result with its long stem, or another film has one with the short stem.
     Long,
     New,
     /// The result with its short stem comes from a source with the same name in another directory.

@@ -32,7 +32,7 @@ pub struct Options {
     /// In a batch, encode the films again that were found damaged or failed a check
     #[arg(long)]
     pub(crate) retry: bool,
-    /// Give the results of version 0.1.2 the tags from which galleries read the time, place and camera, without encoding
+    /// Give the results of version 0.1.2 the tags that galleries read, and the time of their sources; a batch encodes nothing for that
     #[arg(long)]
     pub(crate) renew: bool,
     /// The films of a batch that are in progress at a time; by default 4, or with --local 2 to 8 for the number of cores

@@ -102,16 +102,14 @@ impl Record {
             .map(String::as_str)
     }
 
-    /// Whether these settings accept the losses and the damage of a good result.
+    /// Whether these settings accept a good result. A loss or damage that an earlier command has accepted stays accepted, unless
+    /// `--drop` has a list without that loss.
     pub(super) fn is_accepted_by(&self, settings: &Settings) -> bool {
         let Ok(facts) = &self.outcome else {
             return false;
         };
-        let accepts_losses = facts
-            .left_out
-            .iter()
-            .all(|lost| settings.tracks.may_drop(*lost));
-        accepts_losses && (settings.accept_damage || !self.settings.accept_damage)
+        let tracks = &settings.tracks;
+        tracks.drop.is_empty() || facts.left_out.iter().all(|lost| tracks.may_drop(*lost))
     }
 
     /// Whether these settings ask for the same result from any source. A permission changes no result.

@@ -9,6 +9,7 @@ use super::tally::Facts;
 use crate::ffmpeg::Tools;
 use crate::ffmpeg::streams::Streams;
 use crate::film::mp4::GalleryTags;
+use crate::film::property::Property;
 use crate::film::settings::Package;
 use crate::film::tracks::Selection;
 use crate::film::verify;
@@ -48,6 +49,27 @@ pub(super) async fn upgrade(
 }
 
 impl Batch<'_> {
+    /// Gives a result that has its tags the modification time of its source.
+    pub(super) async fn renew_time(&self, source: &File, slot: &Slot) -> anyhow::Result<()> {
+        if self.options.dry_run || self.settings.package().is_stream() {
+            return Ok(());
+        }
+        let modified = source.modified()?;
+        let record = self.output.load(slot).await?;
+        for (name, file) in self.output.existing(&slot.name).await? {
+            let is_own = record
+                .as_ref()
+                .is_some_and(|record| record.files.contains_key(&name));
+            if let File::Local(path) = &file
+                && is_own
+                && file.modified()? != modified
+            {
+                order::set_file_time(path, modified);
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces a result with a copy that has the tags, if that passes all checks.
     pub(super) async fn renew(&self, task: &Task<'_>, slot: &Slot) -> anyhow::Result<Facts> {
         self.screen.step(task.at, "renewing");
@@ -67,7 +89,9 @@ impl Batch<'_> {
         }
         let tools = self.tools.clone().with_scratch(download.path());
         let dir = staging.path().to_owned();
-        let settings = self.settings.clone();
+        let mut settings = record.settings.clone();
+        // The record has accepted the losses.
+        settings.tracks.drop = vec![Property::All];
         let checks = blocking(move || {
             order::add_gallery_tags(&tools, &source, &dir)?;
             verify::verify(

@@ -44,7 +44,7 @@ pub(crate) fn verdict(cause: Cause, films: usize) -> String {
 /// Returns what the user can do about a group, as words that a command follows.
 pub(crate) fn remedy(cause: Cause) -> &'static str {
     match cause {
-        Cause::NeedsDrop => "To convert them without that, which repeats no other film",
+        Cause::NeedsDrop => "To accept that loss, which repeats no other film",
         Cause::NeedsCodec => "To convert only them to H.264, in a directory of their own",
         Cause::Damaged => {
             "Get a complete copy if you can. To convert what can be read, which repeats no other film"
@@ -57,7 +57,7 @@ pub(crate) fn remedy(cause: Cause) -> &'static str {
         }
         Cause::LooksWrong => "To copy them as they are",
         Cause::FailedCheck => "To see all checks of the first",
-        Cause::NameTaken => "Move or delete those files, and then",
+        Cause::NameTaken => "Move those files away, or name another --output, and then",
         Cause::SameName => "Rename them, or pass the directory above them, and then",
         Cause::Other => "To try them again, once the cause is gone",
     }
@@ -97,7 +97,9 @@ fn advised_command(cause: Cause, group: &Group<'_>, options: &Options, typed: Co
         (Cause::Unreadable, _) => {
             Command::new(["ffprobe", "-hide_banner"]).with_files(films().take(1))
         }
-        (Cause::LooksWrong, _) => Command::new(["cp", "-pn"]).with_files(films().chain([&*output])),
+        (Cause::LooksWrong, _) => {
+            Command::new(["cp", "-pn", "--parents"]).with_files(films().chain([&*output]))
+        }
         (Cause::FailedCheck, Some(result)) => verify_command(options)
             .with(["--source"])
             .with_files([&*first.path, result]),

@@ -6,21 +6,19 @@
 //! from the packets, for films in which the two agree.
 
 mod damage;
+mod frames;
 mod sound;
 mod times;
 mod undecoded;
 
 pub(crate) use damage::decoding_errors;
 
-use super::streams::{Report, STEREO_3D, Streams, Video, add_hdr};
+use super::streams::{Report, Streams, Video, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
-use crate::film::appearance::FieldOrder;
-use crate::film::cause::Cause;
 use crate::film::property::Property;
-use crate::film::ratio::Ratio;
 use crate::film::tracks::{Selection, Track};
 use damage::Signs;
-use std::collections::{BTreeMap, BTreeSet};
+use frames::{VideoFrames, list_video, read_video, with_packets};
 use std::path::Path;
 use std::process::Command;
 
@@ -33,21 +31,6 @@ const REFERENCES_MAX: usize = 16;
 const TIME_MAX: i64 = 1 << 53;
 /// The longest overlap of two cues that is ignored. Subtitle files often round their times to frames.
 const OVERLAP_TOLERANCE_S: f64 = 0.1;
-/// The largest factor by which the aspect ratio can change within a film. Sizes and shapes of pixels are often rounded.
-const ASPECT_CHANGE_MAX: f64 = 1.1;
-/// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
-const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
-/// The name of the side data that Matroska stores next to a frame.
-const ADDITIONS: &str = "Matroska BlockAdditional";
-/// The number of frames whose timecodes are read. The first complete picture is among them.
-const TIMECODES_MAX: usize = 1000;
-
-/// The entries of ffprobe for the packets of the picture.
-const PACKET_ENTRIES: &str = "packet=pts,dts,duration,flags,pos:packet_side_data=side_data_type";
-
-/// The number of frames between two reports of progress.
-const REPORT_FRAMES: usize = 250;
-
 /// A compressed packet of the video stream, in the order of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packet {
@@ -82,6 +65,8 @@ pub struct Contents {
     /// Whether the display times of the packets are missing, as in some AVI files, or cannot be copied. `packets` are then
     /// those of a copy that stores each frame as a key frame.
     pub untimed: bool,
+    /// Whether no frame has a time in the file, as in a raw stream. They follow each other from time 0 on.
+    pub has_no_times: bool,
     /// Whether frames share a time in the file, as in the recordings of browsers. Each further one has the next tick here.
     pub has_equal_times: bool,
     /// Whether only the key frames were decoded. `frames` are then the times of the packets, and the errors and closed
@@ -194,7 +179,9 @@ fn examine(
     let ((mut video, mut video_errors), from_packets) = pictures?;
     let video_packets = video.packets.len();
     let mut has_equal_times = times::separate_with_packets(&mut video, base);
+    let has_no_times = video.has_no_times;
     let untimed = !video.is_in_order()
+        || has_no_times
         || video.has_early_display
         || delay.is_some_and(|delay| video.exceeds(delay));
     if untimed {
@@ -247,8 +234,11 @@ fn examine(
     let mut end = last + video.last_duration.max(1);
     let announced_s = report.video_end_s();
     let stated_ends = [announced_s, report.display_end_s()].into_iter().flatten();
-    let mut stated_ends = stated_ends.map(|end_s| (end_s / base.value()).round() as i64);
-    match stated_ends.find(|end| (last + 1..=TIME_MAX).contains(end)) {
+    let stated_ends = stated_ends.map(|end_s| (end_s / base.value()).round() as i64);
+    match stated_ends
+        .filter(|end| (last + 1..=TIME_MAX).contains(end))
+        .max()
+    {
         Some(announced) if signs.is_empty() => end = announced,
         _ => signs.compare_end("picture", announced_s, base.seconds(end)),
     }
@@ -268,6 +258,7 @@ fn examine(
         end,
         packets: video.packets,
         untimed,
+        has_no_times,
         has_equal_times,
         from_packets,
         audio,
@@ -307,17 +298,6 @@ pub(super) fn without_container_shape<T>(
     }
 }
 
-/// Whether an active format description (table B.2 of ETSI TS 101 154) says more than that the whole picture is active.
-fn marks_a_part(active_format: i64, aspect: f64) -> bool {
-    let differs = |active: f64| aspect.max(active) > aspect.min(active) * ASPECT_CHANGE_MAX;
-    match active_format {
-        0 | 8 => false,
-        9 | 13 => differs(4.0 / 3.0),
-        2 | 10 | 14 | 15 => differs(16.0 / 9.0),
-        _ => true,
-    }
-}
-
 /// Returns a command that decodes a stream and prints these entries. The file is its last argument.
 fn decode(tools: &Tools, stream: &str, entries: &str) -> Command {
     let mut command = tools.ffprobe();
@@ -325,281 +305,6 @@ fn decode(tools: &Tools, stream: &str, entries: &str) -> Command {
         .args(["-threads", "0"])
         .args(["-select_streams", stream, "-show_entries", entries]);
     command
-}
-
-/// The decoded video stream.
-#[derive(Default)]
-struct VideoFrames {
-    frames: Vec<i64>,
-    last_duration: i64,
-    interlaced: usize,
-    top_first: usize,
-    /// Whether a frame is marked as 3D. H.264 and HEVC can state this without the container.
-    is_3d: bool,
-    /// Whether H.264 itself states that a frame has two views.
-    packs_views: bool,
-    /// Whether a frame has closed captions.
-    has_captions: bool,
-    /// Whether Matroska stores further data next to a frame.
-    has_additions: bool,
-    /// The timecode in each of the first frames that has one, by its display time.
-    timecodes: BTreeMap<i64, String>,
-    /// The properties that the side data of the frames describes.
-    properties: BTreeSet<Property>,
-    /// The displayed width of the first frame, divided by its height.
-    aspect: Option<f64>,
-    /// Whether a later frame has another aspect ratio.
-    changes_aspect: bool,
-    packets: Vec<Packet>,
-    /// The earliest display time of a packet that no edit list hides.
-    start: Option<i64>,
-    /// Whether an edit list hides a packet.
-    has_hidden: bool,
-    /// Whether a packet is to be displayed before it is decoded, as in some trimmed clips of iPhones. ffmpeg changes the times
-    /// of such packets when it copies them.
-    has_early_display: bool,
-    /// The display time and the duration of the packet that is displayed last.
-    last_packet: Option<(i64, i64)>,
-    /// The position of the first packet in the file.
-    position: u64,
-}
-
-impl VideoFrames {
-    /// The order of the fields if most frames are interlaced.
-    fn fields(&self) -> Option<FieldOrder> {
-        (self.interlaced * 2 > self.frames.len()).then_some(
-            match self.top_first * 2 > self.interlaced {
-                true => FieldOrder::TopFirst,
-                false => FieldOrder::BottomFirst,
-            },
-        )
-    }
-
-    /// Whether the packet that is displayed last has no frame.
-    fn lacks_last_frame(&self) -> bool {
-        (self.last_packet).is_none_or(|(pts, _)| self.frames.last() != Some(&pts))
-    }
-
-    /// Whether each frame is displayed after the one before it.
-    fn is_in_order(&self) -> bool {
-        self.frames.windows(2).all(|pair| pair[0] < pair[1])
-    }
-
-    /// Whether a frame is stored more than `delay` packets after its place in the order of display. ffmpeg changes the
-    /// times of such packets when it copies them from Matroska.
-    fn exceeds(&self, delay: usize) -> bool {
-        let mut pairs = self.packets.iter().skip(delay).zip(&self.frames);
-        self.packets.len() == self.frames.len()
-            && pairs.any(|(packet, due)| packet.pts.is_some_and(|pts| pts < *due))
-    }
-
-    /// Removes the pictures before the first key frame, and returns their number. A recording of a broadcast can start with
-    /// pictures that refer to others before its start.
-    fn remove_incomplete(&mut self) -> usize {
-        let key = self.packets.iter().find(|packet| packet.key);
-        let Some(start) = key.and_then(|key| key.pts) else {
-            return 0;
-        };
-        let later = self.frames.partition_point(|pts| *pts < start);
-        let starts_with_key = self.packets.first().is_some_and(|packet| packet.key);
-        let incomplete = if starts_with_key { 0 } else { later };
-        self.frames.drain(..incomplete);
-        incomplete
-    }
-
-    /// The number of packets at the start whose errors do not mean damage, because the file starts within a group of
-    /// pictures.
-    fn start_packets(&self) -> usize {
-        let first = self.frames.first().copied();
-        let at = self.packets.iter().position(|packet| packet.pts == first);
-        let is_within_group = match at {
-            // The pictures of an open group that are displayed before its key frame are missing.
-            Some(0) => self.start < first,
-            _ => self.packets.first().is_some_and(|packet| !packet.key),
-        };
-        match at {
-            Some(at) if is_within_group => at + 1 + REFERENCES_MAX,
-            _ => 0,
-        }
-    }
-}
-
-/// Adds the packets to the times of plain frames. Returns `None` unless each packet has become one frame with its time.
-fn with_packets(tools: &Tools, file: &Path, frames: Vec<i64>) -> Option<VideoFrames> {
-    let command = decode(tools, "V:0", PACKET_ENTRIES);
-    let (mut video, errors) = collect_video(tools, command, file, true).ok()?;
-    let times: Option<Vec<i64>> = video.packets.iter().map(|packet| packet.pts).collect();
-    let mut times = times?;
-    times.sort_unstable();
-    video.frames = frames;
-    video.last_duration = video.last_packet?.1;
-    let agrees = (errors.count, errors.incomplete_packets) == (0, 0) && video.frames == times;
-    agrees.then_some(video)
-}
-
-/// Takes the frames of an H.264 stream from its packets, and decodes only its key frames. Returns `None` if the packets may
-/// differ from the frames, or if a tool fails, because the full decode then finds the reason.
-///
-/// Each key frame must be an IDR picture that is displayed before all later packets. It resets the decoder, so the chunks
-/// share no packets, and their decoders return the same frames and errors as one decoder for the whole film.
-fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
-    // The types of NAL units with the slices of IDR pictures and of other pictures (table 7-1 of H.264).
-    let (slices, read) = tool::both(
-        || packets_with(tools, file, ["5", "1"]),
-        || read_video(tools, file, true, &["-skip_frame", "nokey"]),
-    );
-    let (mut video, errors) = read.ok()?;
-    let times = |key: bool| -> Option<Vec<i64>> {
-        let packets = video.packets.iter().filter(|packet| packet.key == key);
-        packets.map(|packet| packet.pts).collect()
-    };
-    let (keys, others) = (times(true)?, times(false)?);
-    let are_keys_decoded = video.frames == keys;
-    video.frames = [&keys[..], &others[..]].concat();
-    video.frames.sort_unstable();
-    video.last_duration = video.last_packet?.1;
-    let pairs = video.packets.iter().zip(&video.frames);
-    let moved = pairs.filter(|(packet, pts)| packet.pts != Some(**pts));
-    let moved: Vec<&Packet> = moved.map(|(packet, _)| packet).collect();
-    let agrees = (errors.count, errors.incomplete_packets) == (0, 0)
-        && are_keys_decoded
-        && slices == Ok([keys, others])
-        && video.packets.first()?.key
-        && moved.iter().all(|packet| !packet.key)
-        // Some files state the times of decoding as those of the display.
-        && (delay == 0 || !moved.is_empty())
-        && !video.exceeds(delay)
-        && video.is_in_order()
-        && !video.has_hidden
-        && !video.has_early_display
-        // Each field can have its own packet.
-        && video.interlaced == 0;
-    agrees.then_some(video)
-}
-
-/// Returns, for each of these types of NAL units, the display times of the video packets that contain one.
-fn packets_with(tools: &Tools, file: &Path, units: [&str; 2]) -> Result<[Vec<i64>; 2], Failure> {
-    let mut command = tools.ffmpeg();
-    command.args(["-copyts", "-i"]).arg(file);
-    for (at, unit) in units.iter().enumerate() {
-        command.args(["-map", "0:V:0", &format!("-bsf:v:{at}")]);
-        command.arg(format!("filter_units=pass_types={unit}"));
-    }
-    command.args(["-c", "copy", "-copytb", "1", "-f", "framecrc", "-"]);
-    let mut times = [Vec::new(), Vec::new()];
-    tool::lines(command, |line| {
-        let stream = usize::from(line.starts_with("1,"));
-        times[stream].extend(tool::column(line, tool::TIME).and_then(|it| it.parse::<i64>().ok()));
-    })?;
-    Ok(times)
-}
-
-/// Decodes the video stream with these `options` of the decoder. If the container does not store all display times,
-/// ffprobe calculates them with `calculated_times`, but not always correctly.
-fn read_video(
-    tools: &Tools,
-    file: &Path,
-    calculated_times: bool,
-    options: &[&str],
-) -> Result<(VideoFrames, Errors), Failure> {
-    // ffmpeg 6 renamed pkt_duration to duration.
-    let entries = "frame=best_effort_timestamp,pkt_duration,duration,\
-                   key_frame,pict_type,width,height,sample_aspect_ratio,interlaced_frame,top_field_first:\
-                   frame_side_data=side_data_type,active_format:frame_tags=timecode,stereo_mode";
-    let mut command = decode(tools, "V:0", &format!("{PACKET_ENTRIES}:{entries}"));
-    command.args(options);
-    collect_video(tools, command, file, calculated_times)
-}
-
-/// Runs an ffprobe command for a file, and collects the packets and frames that it prints.
-fn collect_video(
-    tools: &Tools,
-    mut command: Command,
-    file: &Path,
-    calculated_times: bool,
-) -> Result<(VideoFrames, Errors), Failure> {
-    if calculated_times {
-        command.args(["-fflags", "+genpts"]);
-    }
-    command.arg(file);
-    let mut video = VideoFrames::default();
-    let mut without_time = 0_u64;
-    let mut predicted = BTreeSet::new();
-    let errors = tool::lines(command, |line| {
-        let number = |name| {
-            let value = field(line, name)?.parse::<i64>().ok()?;
-            (-TIME_MAX..=TIME_MAX).contains(&value).then_some(value)
-        };
-        if let Some(flags) = field(line, "flags") {
-            let pts = number("pts");
-            if let (Some(pts), false) = (pts, flags.contains('D')) {
-                video.start = Some(video.start.map_or(pts, |start| start.min(pts)));
-            }
-            video.has_hidden |= flags.contains('D');
-            video.has_early_display |= pts.zip(number("dts")).is_some_and(|(pts, dts)| pts < dts);
-            let shown = pts.map(|pts| (pts, number("duration").unwrap_or(0)));
-            video.last_packet = video.last_packet.max(shown);
-            if video.packets.is_empty() {
-                video.position = number("pos").map_or(0, i64::unsigned_abs);
-            }
-            let key = flags.starts_with('K');
-            video.packets.push(Packet { pts, key });
-        }
-        video.is_3d |= line.contains(STEREO_3D);
-        video.packs_views |= field(line, "stereo_mode").is_some_and(|mode| mode != "mono");
-        video.has_captions |= line.contains(CAPTIONS);
-        video.has_additions |= line.contains(ADDITIONS);
-        video.properties.extend(Property::of_side_data(line));
-        if field(line, "best_effort_timestamp").is_some() {
-            // The last frames of AVI files with B-frames have no time either.
-            let next = (video.frames.last()).map(|last| last + video.last_duration.max(1));
-            let next = next.filter(|_| !calculated_times);
-            match number("best_effort_timestamp").or(next) {
-                Some(pts) => video.frames.push(pts),
-                None => without_time += 1,
-            }
-            if number("key_frame") == Some(0) && field(line, "pict_type") != Some("I") {
-                predicted.extend(number("best_effort_timestamp"));
-            }
-            let timecode = field(line, "timecode").filter(|_| video.frames.len() < TIMECODES_MAX);
-            let timecode = video.frames.last().zip(timecode);
-            (video.timecodes).extend(timecode.map(|(pts, it)| (*pts, it.to_owned())));
-            if video.frames.len().is_multiple_of(REPORT_FRAMES) {
-                tools.report(video.frames.len(), "frames read");
-            }
-            video.last_duration = number("duration")
-                .or_else(|| number("pkt_duration"))
-                .unwrap_or(0);
-            if let (Some(width), Some(height)) = (number("width"), number("height")) {
-                let pixel =
-                    field(line, "sample_aspect_ratio").and_then(|it| it.parse::<Ratio>().ok());
-                let aspect = width as f64 / height as f64 * pixel.map_or(1.0, Ratio::value);
-                let first = *video.aspect.get_or_insert(aspect);
-                video.changes_aspect |= aspect.max(first) > aspect.min(first) * ASPECT_CHANGE_MAX;
-            }
-            if number("interlaced_frame") == Some(1) {
-                video.interlaced += 1;
-                video.top_first += usize::from(number("top_field_first") == Some(1));
-            }
-        }
-        let format = number("active_format").zip(video.aspect);
-        if format.is_some_and(|(format, aspect)| marks_a_part(format, aspect)) {
-            video.properties.insert(Property::Afd);
-        }
-    })?;
-    if without_time > 0 {
-        return Err(Cause::NeedsRepair.refusal(format_args!(
-            "{without_time} frames have no display time; decode it into a container first: \
-             ffmpeg -i IN -c:v ffv1 OUT.mkv"
-        )));
-    }
-    // Some old phones mark each packet as a key frame.
-    if video.packets.iter().all(|packet| packet.key) {
-        for packet in video.packets.iter_mut().skip(1) {
-            packet.key = packet.pts.is_none_or(|pts| !predicted.contains(&pts));
-        }
-    }
-    Ok((video, errors))
 }
 
 /// Sets [`Track::overlap_us`] in these subtitles, without decoding the film.

@@ -3,10 +3,11 @@
 mod choice;
 mod origin;
 mod previews;
+mod stream;
 mod unreported;
 
 use super::tool::{self, Failure, Tools};
-use crate::film::appearance::{Appearance, Crop, FieldOrder, Hdr, Orientation};
+use crate::film::appearance::Appearance;
 use crate::film::cause::Cause;
 use crate::film::property::Property;
 use crate::film::ratio::Ratio;
@@ -14,9 +15,10 @@ use crate::film::tags::{self, Tags, take};
 use crate::film::tracks::{Selection, Track};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+use stream::{SideData, StreamReport};
 
 /// Packet sizes of MPEG transport streams: plain, with time stamps (Blu-ray), and with error correction.
 const TRANSPORT_PACKET_BYTES: [u64; 3] = [188, 192, 204];
@@ -83,6 +85,9 @@ pub struct Streams {
     /// Whether `audio` has all tracks because none was a requested one.
     #[serde(default)]
     pub has_other_audio: bool,
+    /// Whether the film has subtitles, but none that was requested.
+    #[serde(default)]
+    pub has_other_subtitles: bool,
 }
 
 impl Streams {
@@ -167,105 +172,6 @@ struct FormatReport {
     duration: Option<String>,
     size: Option<String>,
     tags: Tags,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct StreamReport {
-    id: String,
-    codec_type: String,
-    codec_name: String,
-    codec_tag_string: String,
-    channels: u32,
-    channel_layout: Option<String>,
-    sample_rate: String,
-    sample_fmt: Option<String>,
-    width: u32,
-    height: u32,
-    has_b_frames: usize,
-    time_base: String,
-    avg_frame_rate: String,
-    r_frame_rate: String,
-    start_time: Option<String>,
-    duration: Option<String>,
-    nb_frames: Option<String>,
-    pix_fmt: Option<String>,
-    color_range: Option<String>,
-    color_space: Option<String>,
-    color_transfer: Option<String>,
-    color_primaries: Option<String>,
-    sample_aspect_ratio: Option<String>,
-    field_order: Option<String>,
-    disposition: BTreeMap<String, u32>,
-    side_data_list: Vec<SideData>,
-    tags: Tags,
-    #[serde(skip)]
-    crop: Option<Crop>,
-    /// The orientation in a Matroska file, which ffmpeg knows since version 6.1.
-    #[serde(skip)]
-    orientation: Option<Orientation>,
-    /// The end in the header of an MP4 track.
-    #[serde(skip)]
-    display_end_s: Option<f64>,
-    /// Whether it is video with a layer for the second eye.
-    #[serde(skip)]
-    has_second_view: bool,
-    /// Whether it is audio for which ffmpeg has no decoder.
-    #[serde(skip)]
-    is_undecodable: bool,
-    /// Whether it is video that only has stills or a smaller copy of another stream.
-    #[serde(skip)]
-    is_preview: bool,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct SideData {
-    side_data_type: String,
-    r#type: serde_json::Value,
-    projection: String,
-    displaymatrix: Option<String>,
-    max_content: Option<u32>,
-    max_average: Option<u32>,
-    dv_profile: Option<u32>,
-    /// The properties of the display on which the film was graded, as fractions.
-    #[serde(flatten)]
-    display: BTreeMap<String, serde_json::Value>,
-}
-
-impl SideData {
-    fn display(&self) -> Option<[[f64; 2]; 5]> {
-        let value = |name: &str| {
-            let (number, unit) = self.display.get(name)?.as_str()?.split_once('/')?;
-            let value = number.parse::<f64>().ok()? / unit.parse::<f64>().ok()?;
-            value.is_finite().then_some(value)
-        };
-        let point = |name: &str| Some([value(&format!("{name}_x"))?, value(&format!("{name}_y"))?]);
-        Some([
-            point("green")?,
-            point("blue")?,
-            point("red")?,
-            point("white_point")?,
-            [value("max_luminance")?, value("min_luminance")?],
-        ])
-    }
-
-    /// Newer versions of ffprobe also describe flat pictures: a spatial video of an iPhone has an unspecified layout, because
-    /// its second view is a layer of its own.
-    fn is_3d_or_360(&self) -> bool {
-        match &*self.side_data_type {
-            STEREO_3D => self.r#type != "2D" && self.r#type != "unspecified",
-            "Spherical Mapping" => self.projection != "rectilinear",
-            _ => false,
-        }
-    }
-
-    /// Adds its metadata where `hdr` has none yet.
-    fn add_to(&self, hdr: &mut Hdr) {
-        hdr.display = hdr.display.or_else(|| self.display());
-        hdr.light = hdr.light.or(self.max_content.zip(self.max_average));
-        hdr.needs_dolby_vision |= self.dv_profile == Some(5);
-    }
 }
 
 /// Adds the HDR metadata of the first key frame, which is in the first `packets` packets.
@@ -471,16 +377,20 @@ impl Report {
     pub(super) fn file_end_s(&self) -> Option<f64> {
         let known = (self.of_type("video").chain(self.of_type("audio")))
             .any(|(at, _)| self.end_s(at).is_some());
-        self.format.duration().filter(|_| !known)
+        // For an AVI file without lengths, ffprobe estimates one from a placeholder.
+        self.format
+            .duration()
+            .filter(|_| !known && self.container() != "avi")
     }
 
     /// Whether the file states its length, so that a missing end shows. A recorder that is interrupted cannot state it.
     pub(super) fn states_length(&self) -> bool {
         match self.container() {
-            "mpeg" | "mpegts" | "ogg" => false,
+            "mpeg" | "mpegts" | "ogg" | "dv" | "h264" | "hevc" | "mpegvideo" => false,
             "mov" => !self.is_open_ended,
             "avi" => self.video_end_s().is_some_and(|end_s| end_s > 0.0),
-            _ => self.format.duration().is_some_and(|length| length > 0.0),
+            "matroska" | "flv" => self.format.duration().is_some_and(|length| length > 0.0),
+            _ => true,
         }
     }
 
@@ -552,6 +462,7 @@ impl Report {
             origin: self.origin.clone(),
             missing_tracks: Vec::new(),
             has_other_audio: false,
+            has_other_subtitles: false,
         };
         self.add_chosen_tracks(chosen, &mut streams);
         Ok(streams)
@@ -606,99 +517,6 @@ pub(super) fn has_lfe(channels: u32, layout: &str) -> bool {
     }
 }
 
-impl StreamReport {
-    fn track(&self, index: usize) -> Track {
-        let set = self.disposition.iter().filter(|(_, value)| **value == 1);
-        let layout = self.channel_layout.as_deref().unwrap_or("unknown");
-        Track {
-            index,
-            codec: self.codec_name.clone(),
-            channels: self.channels,
-            changes_format: false,
-            sample_rate: self.sample_rate.parse().ok(),
-            has_lfe: has_lfe(self.channels, layout),
-            overlap_us: None,
-            tags: tags::kept_for_track(&self.tags, &self.codec_name),
-            dispositions: set.map(|(name, _)| name.clone()).collect(),
-        }
-    }
-
-    /// The length that an AVI file announces as a number of frames or samples. If the file is incomplete, ffprobe
-    /// calculates another duration.
-    fn avi_length_s(&self) -> Option<f64> {
-        /// The number that ffmpeg writes into a pipe, because it does not know the real one.
-        const UNKNOWN: u32 = 1 << 30;
-        let count = self.nb_frames.as_ref()?.parse::<u32>().ok()?;
-        let time_base: Ratio = self.time_base.parse().ok()?;
-        (count < UNKNOWN).then(|| time_base.seconds(count.into()))
-    }
-
-    fn video(&self) -> Result<Video, &'static str> {
-        let ratio = |text: &str| text.parse::<Ratio>().ok();
-        let known = |value: &Option<String>| {
-            let value = value.as_deref()?;
-            (!["unknown", "reserved"].contains(&value)).then(|| value.to_owned())
-        };
-        let matrix = self
-            .side_data_list
-            .iter()
-            .find_map(|data| data.displaymatrix.as_deref());
-        let mut hdr = Hdr::default();
-        for data in &self.side_data_list {
-            data.add_to(&mut hdr);
-        }
-        let crop = self
-            .crop
-            .filter(|it| it.is_part_of([self.width, self.height]));
-        let (width, height) = crop.map_or((self.width, self.height), |it| (it.width, it.height));
-        Ok(Video {
-            width: Some(width).filter(|w| *w > 0).ok_or("width")?,
-            height: Some(height).filter(|h| *h > 0).ok_or("height")?,
-            time_base: ratio(&self.time_base).ok_or("time base")?,
-            frame_rate: ratio(&self.avg_frame_rate)
-                .or_else(|| ratio(&self.r_frame_rate))
-                .ok_or("frame rate")?,
-            appearance: Appearance {
-                rgb: self.pix_fmt.as_deref().is_some_and(is_rgb),
-                deep: self.pix_fmt.as_deref().is_some_and(is_deep),
-                range: known(&self.color_range),
-                matrix: known(&self.color_space),
-                transfer: known(&self.color_transfer),
-                primaries: known(&self.color_primaries),
-                pixel_shape: self.sample_aspect_ratio.as_deref().and_then(ratio),
-                crop,
-                orientation: (matrix.and_then(Orientation::from_matrix))
-                    .or(self.orientation)
-                    .unwrap_or_default(),
-                is_orientation_unreported: matrix.is_none() && self.orientation.is_some(),
-                // "tb" and "bt" name the order in which interleaved fields are stored.
-                fields: match self.field_order.as_deref() {
-                    Some("tt" | "tb") => Some(FieldOrder::TopFirst),
-                    Some("bb" | "bt") => Some(FieldOrder::BottomFirst),
-                    _ => None,
-                },
-                hdr,
-                is_3d_or_360: self.side_data_list.iter().any(SideData::is_3d_or_360),
-                changes_aspect: false,
-            },
-        })
-    }
-}
-
-/// Whether a pixel format of ffmpeg stores red, green and blue, or a palette of them.
-fn is_rgb(format: &str) -> bool {
-    ["rgb", "bgr", "gbr", "pal8", "xyz"]
-        .iter()
-        .any(|name| format.contains(name))
-}
-
-/// Whether a pixel format of ffmpeg has more than 8 bits for each value. Only these and the packed formats with 16 bits
-/// for each pixel have a byte order.
-fn is_deep(format: &str) -> bool {
-    let is_packed = is_rgb(format) && ["565", "555", "444"].iter().any(|it| format.contains(it));
-    (format.ends_with("le") || format.ends_with("be")) && !is_packed
-}
-
 /// Parses a time such as `00:00:04.023000000` or `4.023`, and returns it in seconds.
 pub(crate) fn parse_clock(text: &str) -> Option<f64> {
     text.split(':').try_fold(0.0, |sum, part| {
@@ -712,31 +530,6 @@ mod tests {
 
     fn stream(json: &str) -> StreamReport {
         serde_json::from_str(json).unwrap()
-    }
-
-    #[test]
-    fn refuses_a_stream_without_size_or_time() {
-        let text = r#"{"width":0,"height":1080,"time_base":"1/600","avg_frame_rate":"30/1"}"#;
-        assert_eq!(stream(text).video(), Err("width"));
-        let text = r#"{"width":10,"height":10,"time_base":"1/600","avg_frame_rate":"0/0"}"#;
-        assert_eq!(stream(text).video(), Err("frame rate"));
-    }
-
-    #[test]
-    fn recognizes_deep_formats_and_dolby_vision_without_a_base_layer() {
-        assert!(
-            ["yuv444p10le", "rgb48be", "gray12le"]
-                .into_iter()
-                .all(is_deep)
-        );
-        assert!(!["yuv444p", "rgb565le", "pal8"].into_iter().any(is_deep));
-        for (profile, needed) in [(5, true), (8, false)] {
-            let text = format!(
-                r#"{{"width":2,"height":2,"time_base":"1/1","r_frame_rate":"1/1","side_data_list":[{{"dv_profile":{profile}}}]}}"#
-            );
-            let hdr = stream(&text).video().unwrap().appearance.hdr;
-            assert_eq!(hdr.needs_dolby_vision, needed);
-        }
     }
 
     #[test]

@@ -85,10 +85,16 @@ struct Joiner<'a> {
 impl Joiner<'_> {
     fn files(&self, parts: &Parts) -> Result<(), Failure> {
         let (streams, package) = (&self.plan.streams, self.recipe.settings.package());
-        let free_form = tags::free_form(match package {
+        let gallery = parts.extras.iter().find(|(name, _)| name == GALLERY_TAGS);
+        let gallery: Option<GalleryTags> = gallery.map(|(_, file)| read_json(file)).transpose()?;
+        let mut listed = match package {
             Package::Mkv => Tags::new(),
             _ => self.plan.tags(),
-        });
+        };
+        if let Some(gallery) = &gallery {
+            gallery.remove_places_from(&mut listed);
+        }
+        let free_form = tags::free_form(listed);
         let metadata = metadata(self.plan, package, free_form.placeholder().as_ref());
         write(&self.scratch.join(METADATA), &metadata)?;
         let covers = extras::covers(streams);
@@ -152,8 +158,8 @@ impl Joiner<'_> {
             if package != Package::Mkv && first.is_some_and(|it| !it.is("default")) {
                 mp4::disable_track(&file, 1 + streams.audio.len())?;
             }
-            if let Some((_, tags)) = parts.extras.iter().find(|(name, _)| name == GALLERY_TAGS) {
-                read_json::<GalleryTags>(tags)?.write(&file)?;
+            if let Some(gallery) = &gallery {
+                gallery.write(&file)?;
             }
         }
         Ok(())

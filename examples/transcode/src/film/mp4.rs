@@ -153,7 +153,7 @@ pub struct Track {
     pub crop: Option<Crop>,
     /// Whether it is HEVC with a layer for the second eye, which most players ignore.
     pub has_second_view: bool,
-    /// The time at which its display ends.
+    /// The time at which its edit list ends.
     pub end_s: Option<f64>,
 }
 
@@ -199,7 +199,7 @@ impl Track {
             id: u32::from_be_bytes(id),
             tags,
             crop: clean_aperture(track),
-            end_s: end_s(header, movie),
+            end_s: find(track, b"edts").and_then(|_| end_s(header, movie)),
             has_second_view: has_second_view(track).unwrap_or(false),
         })
     }

@@ -74,6 +74,9 @@ pub struct Plan {
     pub last_frame_us: i64,
     /// Whether the packets of the film have no usable display times, so that it is decoded before it is split.
     pub untimed: bool,
+    /// See [`Contents::has_no_times`].
+    #[serde(default)]
+    pub has_no_times: bool,
     /// See [`Contents::has_equal_times`].
     #[serde(default)]
     pub has_equal_times: bool,
@@ -176,6 +179,7 @@ pub fn plan(
         constant_rate,
         last_frame_us,
         untimed: film.untimed,
+        has_no_times: film.has_no_times,
         has_equal_times: film.has_equal_times,
         from_packets: film.from_packets,
         chunks: chunks(&cuts, packets, &clock, length_us, frame_us),

@@ -18,7 +18,7 @@ pub enum Property {
     Afd,
     /// Data streams, such as the telemetry of cameras
     Data,
-    /// Attached files other than cover pictures, such as fonts; only Matroska keeps them
+    /// Attached files other than cover pictures, such as fonts; only Matroska keeps them, so with this value such a film becomes MP4
     Attachments,
     /// Further editions in Matroska, and nested, hidden or ordered chapters; the main chapters of the default edition remain
     ChapterStructure,
@@ -75,7 +75,7 @@ impl Property {
             Self::Attachments => "attached files",
             Self::ChapterStructure => "editions and nested, hidden or ordered chapters",
             Self::UnusableAudio => "further audio in an unusable format (such as spatial audio)",
-            Self::UnusableSubtitles => "subtitles in an unusable format",
+            Self::UnusableSubtitles => "picture subtitles or teletext",
             Self::CueOverlaps => "overlaps between subtitles",
             Self::ClosedCaptions => "closed captions",
             Self::Previews => "still pictures or previews",

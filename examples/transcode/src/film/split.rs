@@ -136,7 +136,12 @@ pub fn audio(
 fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Result<(), Failure> {
     let mut command = tools.ffmpeg();
     let guard_us = plan.chunks.first().map_or(0, |chunk| chunk.guard_us);
-    let mut filters = trim(plan.origin_us as f64 / 1e6, guard_us);
+    let mut filters = if plan.has_no_times {
+        let frame_s = plan.length_us as f64 / 1e6 / f64::from(plan.frames);
+        format!("setpts=round(N*{frame_s}/TB)")
+    } else {
+        trim(plan.origin_us as f64 / 1e6, guard_us)
+    };
     filters.push_str(&format!(
         ",{}",
         plan.streams.video.appearance.input_filter()

@@ -6,6 +6,7 @@ use super::plan::Plan;
 use super::property::{self, Property};
 use super::quality::Quality;
 use super::recipe::Recipe;
+use super::settings::Package;
 use super::verify::Check;
 use serde::{Deserialize, Serialize};
 
@@ -43,12 +44,6 @@ impl Summary {
 
     /// Returns a sentence for each way in which the result differs from the source or from the request.
     pub fn notes(&self) -> Vec<String> {
-        let lost = self.left_out();
-        let loss = format!(
-            "The result lacks the {} of the source.",
-            property::describe(&lost)
-        );
-        let loss = (!lost.is_empty()).then_some(loss);
         let renditions = self.recipe.renditions.iter().zip(&self.encoded);
         let excesses = renditions.filter_map(|(rendition, chunks)| {
             let (name, requested, kbps) =
@@ -57,11 +52,42 @@ impl Summary {
                 format!("{name} has {kbps:.0} kbit/s instead of the requested {requested}.")
             })
         });
-        let other_sound = (self.plan.streams.has_other_audio).then(|| {
-            "No audio track matches --audio, so the result has all sound of the source.".to_owned()
-        });
-        let notes = loss.into_iter().chain(other_sound);
+        let notes = self.notes_on_tracks().into_iter();
         notes.chain(self.recipe.notes()).chain(excesses).collect()
+    }
+
+    fn notes_on_tracks(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        let lost = self.left_out();
+        if !lost.is_empty() {
+            notes.push(format!(
+                "The result lacks the {} of the source.",
+                property::describe(&lost)
+            ));
+        }
+        let fits_matroska = [
+            Property::UnusableSubtitles,
+            Property::CueOverlaps,
+            Property::Attachments,
+        ];
+        if self.recipe.settings.package() != Package::Mkv
+            && lost.iter().any(|loss| fits_matroska.contains(loss))
+        {
+            notes.push(
+                "Only --package mkv keeps the subtitles of discs, overlapping cues and fonts."
+                    .to_owned(),
+            );
+        }
+        if self.plan.streams.has_other_audio {
+            notes.push(
+                "No audio track matches --audio, so the result has all sound of the source."
+                    .to_owned(),
+            );
+        }
+        if self.plan.streams.has_other_subtitles {
+            notes.push("No subtitle track matches --subtitles, so the result has none.".to_owned());
+        }
+        notes
     }
 
     /// Returns the average bit rate of the chunks of a rendition.

@@ -35,7 +35,7 @@ fn corpus() -> Vec<Film> {
         film("wrapping.ts", &[format!("{plain} -output_ts_offset 95441.6")], (types, "video audio")),
         film("huge.mkv", &[format!("{plain} -c:a flac -output_ts_offset 1700000000")], (types, "video audio")),
         film("no duration.mkv", &[format!("{plain} -c:a flac -live 1")], (types, "video audio")),
-        film("no times.h264", &[format!("{PICTURE} {X264} -bf 2")], ("", "decode it into a container first")),
+        film("no times.h264", &[format!("{PICTURE} {X264} -bf 2 -r 30")], ("stream=r_frame_rate,nb_frames", "30/1 42")),
         film("single.mp4", &[format!("{PICTURE} {X264} -frames:v 1")], (types, "video")),
         // Coding
         film("open.ts", &[format!("{PICTURE} -c:v mpeg2video -g 12 -bf 2 -b:v 1M")], (types, "video")),

@@ -62,6 +62,18 @@ fn a_still_or_a_preview_is_left_out_and_a_second_camera_is_refused() {
     assert!(refusal(&still_first, "--drop all").contains("-map 0:V:1"));
 }
 
+#[test]
+#[ignore = "needs ffmpeg"]
+fn a_spatial_video_loses_its_second_view() {
+    let (_dir, film) = source(&format!("{SHORT} -preset ultrafast"), "film.mp4");
+    let mut bytes = std::fs::read(&film).unwrap();
+    let at = bytes.windows(4).rposition(|kind| kind == b"pasp").unwrap();
+    // The configuration of a second layer without any parameters.
+    bytes[at..][..12].copy_from_slice(b"lhvC\x01\xf0\0\xfc\xc3\0\0\0");
+    std::fs::write(&film, bytes).unwrap();
+    loses_with("", &film, "second-view", "spatial video");
+}
+
 /// ffmpeg changes the times of such packets when it copies them.
 #[test]
 #[ignore = "needs ffmpeg"]

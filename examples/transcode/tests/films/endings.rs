@@ -6,7 +6,8 @@ use std::path::Path;
 
 const FILM: &str = "-f lavfi -i testsrc2=s=160x90:r=25:d=2 -f lavfi -i sine=r=48000:d=2 -g 25";
 /// The files of recorders, which do not know their length while they write.
-const RECORDINGS: [(&str, &str); 5] = [
+const RECORDINGS: [(&str, &str); 6] = [
+    ("stream.avi", "-c:v mpeg4 -q:v 2 -c:a pcm_s16le -seekable 0"),
     (
         "browser.webm",
         "-c:v libvpx -deadline realtime -cpu-used 8 -c:a libopus -live 1",
@@ -88,4 +89,14 @@ fn a_download_that_lacks_only_its_last_frame_is_refused() {
         let reason = refusal(&film, "");
         assert!(reason.contains("--accept-damage"), "{name}: {reason}");
     }
+}
+
+/// ffprobe reports no duration for it.
+#[test]
+#[ignore = "needs ffmpeg"]
+fn a_broken_download_of_windows_media_is_refused() {
+    let (_dir, film) = source(&format!("{FILM} -q:v 2"), "film.wmv");
+    let whole = fs::read(&film).unwrap();
+    fs::write(&film, &whole[..whole.len() / 2]).unwrap();
+    assert!(refusal(&film, "").contains("--accept-damage"));
 }

@@ -48,7 +48,10 @@ impl Report {
             });
         }
         streams.audio = usable;
-        streams.subtitles = tracks::choose(&self.tracks("subtitle"), &chosen.subtitles);
+        let all_subtitles = self.tracks("subtitle");
+        streams.subtitles = tracks::choose(&all_subtitles, &chosen.subtitles);
+        streams.has_other_subtitles =
+            chosen.subtitles != "none" && streams.subtitles.is_empty() && !all_subtitles.is_empty();
         for (option, choice, all) in self.choices(chosen) {
             let missing = tracks::missing(&all, choice).into_iter();
             (streams.missing_tracks).extend(missing.map(|name| format!("{option} {name}")));

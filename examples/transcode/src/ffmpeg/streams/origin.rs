@@ -23,10 +23,16 @@ const ASF_EPOCH_S: i64 = 11_644_473_600;
 const MATROSKA_EPOCH_S: i64 = 978_307_200;
 /// The end of the ID of the message in which an AVCHD camcorder describes a picture.
 const CAMCORDER_MESSAGE: &[u8] = b"\x20\x0c\x9a\x66MDPM";
-/// The number of the video stream in AVCHD.
-const CAMCORDER_VIDEO: u16 = 0x1011;
-/// A transport packet of AVCHD, with the four bytes of its time.
-const CAMCORDER_PACKET_BYTES: usize = 192;
+/// The size and the first byte of a transport packet.
+const PACKET_BYTES: usize = 188;
+const PACKET_START: u8 = 0x47;
+/// The forms in which cameras write their time, with a space for each separator.
+const CLOCK_FORMATS: [&str; 4] = [
+    "%b %d %H %M %S %Y",
+    "%Y %m %d %H %M %S",
+    "%Y %m %d %I %M%p",
+    "%Y %m %d %H %M",
+];
 const CAMCORDER_MAKERS: [(u16, &str); 4] = [
     (0x0103, "Panasonic"),
     (0x0108, "Sony"),
@@ -42,21 +48,27 @@ impl Report {
     pub(super) fn read_origin(&self, file: &Path) -> Tags {
         let created =
             |time: Option<Timestamp>| vec![("creation_time", time.map(|time| time.to_string()))];
-        let tags = match self.container() {
-            "asf" => created(asf_time(&head(file))),
-            "flv" => created(
+        let video = self.of_type("video").next().map(|(_, stream)| stream);
+        let tags = match (self.container(), video) {
+            ("asf", _) => created(asf_time(&head(file))),
+            ("flv", _) => created(
                 self.format
                     .tags
                     .get("creationdate")
-                    .and_then(|text| flash_time(text)),
+                    .and_then(|text| clock_time(text)),
             ),
-            "mpegts" => camcorder_tags(&camcorder_entries(&head(file)).unwrap_or_default()),
+            ("avi", Some(video)) => {
+                let of_exif = || clock_time(video.tags.get("DateTimeOriginal")?);
+                created(avi_time(&head(file)).or_else(of_exif))
+            }
+            ("mpegts", Some(video)) => {
+                camcorder_tags(&camcorder_entries(&head(file), &video.id).unwrap_or_default())
+            }
             _ => Vec::new(),
         };
         let known = tags
             .into_iter()
-            .filter(|(name, _)| !self.format.tags.contains_key(*name));
-        let known = known.filter_map(|(name, text)| Some((name.to_owned(), text?)));
+            .filter_map(|(name, text)| Some((name.to_owned(), text?)));
         known.collect()
     }
 }
@@ -96,30 +108,57 @@ fn after<'a>(bytes: &'a [u8], marker: &[u8]) -> Option<&'a [u8]> {
 }
 
 fn asf_time(head: &[u8]) -> Option<Timestamp> {
-    // The size of the object, and the ID and the size of the file precede the time, which counts in 100 ns.
+    // The size of the object, and the ID and the size of the file precede the time, which counts in 100 ns. exiftool rounds it.
     let ticks = i64::from_le_bytes(*after(head, ASF_PROPERTIES)?.get(32..)?.first_chunk()?);
-    let seconds = ticks / 10_000_000 - ASF_EPOCH_S;
+    let seconds = (ticks / 5_000_000 + 1) / 2 - ASF_EPOCH_S;
     Timestamp::from_second(seconds).ok().filter(|_| seconds > 0)
 }
 
-/// Parses a time such as `Sat Jul  8 12:00:00 2006`. It has no zone, so it is stored as if it were in UTC, like that of AVI.
-fn flash_time(text: &str) -> Option<Timestamp> {
-    let words: Vec<&str> = text.split_whitespace().skip(1).collect();
-    let time = DateTime::strptime("%b %d %H:%M:%S %Y", words.join(" ")).ok()?;
-    Offset::UTC.to_timestamp(time).ok()
+fn avi_time(head: &[u8]) -> Option<Timestamp> {
+    let (length, rest) = after(head, b"IDIT")?.split_first_chunk()?;
+    clock_time(str::from_utf8(rest.get(..u32::from_le_bytes(*length) as usize)?).ok()?)
 }
 
-fn camcorder_entries(head: &[u8]) -> Option<Entries> {
+/// Parses the time of a camera's clock. It has no zone, so it is stored as if it were in UTC, as such cameras do in MP4.
+fn clock_time(text: &str) -> Option<Timestamp> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+    let text = words.join(" ");
+    // The name of the day can be wrong.
+    let texts = [&*text, text.split_once(' ')?.1];
+    let parse = |text| {
+        CLOCK_FORMATS
+            .iter()
+            .find_map(|format| DateTime::strptime(format, text).ok())
+    };
+    Offset::UTC
+        .to_timestamp(texts.into_iter().find_map(parse)?)
+        .ok()
+}
+
+/// Reads the first message in the stream with this ID, as ffprobe prints it.
+fn camcorder_entries(head: &[u8], id: &str) -> Option<Entries> {
+    let id = u16::from_str_radix(id.strip_prefix("0x")?, 16).ok()?;
+    // In AVCHD, four bytes with its time precede each packet.
+    let prefix = if head.get(4) == Some(&PACKET_START)
+        && head.get(PACKET_BYTES + 8) == Some(&PACKET_START)
+    {
+        4
+    } else {
+        0
+    };
     let mut video = Vec::new();
-    for packet in head.as_chunks::<CAMCORDER_PACKET_BYTES>().0 {
-        let stream = u16::from_be_bytes([packet[5] & 0x1f, packet[6]]);
-        let has_adaptation = packet[7] & 0x20 != 0;
+    for packet in head
+        .chunks_exact(prefix + PACKET_BYTES)
+        .map(|bytes| &bytes[prefix..])
+    {
+        let has_adaptation = packet[3] & 0x20 != 0;
         let start = if has_adaptation {
-            9 + usize::from(packet[8])
+            5 + usize::from(packet[4])
         } else {
-            8
+            4
         };
-        if packet[4] == 0x47 && stream == CAMCORDER_VIDEO {
+        if packet[0] == PACKET_START && u16::from_be_bytes([packet[1] & 0x1f, packet[2]]) == id {
             video.extend_from_slice(packet.get(start..)?);
         }
     }
@@ -232,6 +271,23 @@ mod tests {
         assert_eq!(texts, expected);
     }
 
+    #[test]
+    fn each_camera_writes_its_time_in_another_way() {
+        for (text, expected) in [
+            ("WED JAN 02 03:04:05 2019\n\0", Some("2019-01-02T03:04:05Z")),
+            ("Mon Jul  8 12:00:00 2006", Some("2006-07-08T12:00:00Z")),
+            ("2019:01:02 03:04:05", Some("2019-01-02T03:04:05Z")),
+            ("2002-12-16  15:35:01", Some("2002-12-16T15:35:01Z")),
+            ("2001/ 1/27  1:42PM", Some("2001-01-27T13:42:00Z")),
+            ("2005/11/28/ 09:19", Some("2005-11-28T09:19:00Z")),
+            ("0000:00:00 00:00:00", None),
+            ("2019", None),
+        ] {
+            let time = clock_time(text).map(|time| time.to_string());
+            assert_eq!(time.as_deref(), expected, "{text}");
+        }
+    }
+
     proptest! {
         #[test]
         fn a_damaged_message_causes_no_panic(
@@ -239,7 +295,8 @@ mod tests {
             packet in prop::collection::vec(any::<u8>(), 185),
         ) {
             camcorder_tags(&entries);
-            camcorder_entries(&[&[0, 0, 0, 0, 0x47, 0x10, 0x11][..], &packet].concat());
+            camcorder_entries(&[&[0x47, 0x10, 0x11][..], &packet].concat(), "0x1011");
+            avi_time(&[b"IDIT", &packet[..]].concat());
             asf_time(&[ASF_PROPERTIES, &packet].concat());
         }
     }

@@ -3,20 +3,32 @@
 //! Immich, PhotoPrism and others read them with exiftool, which looks only where cameras put them: in the keys of QuickTime, in
 //! the user data, and in the boxes of the makers. ffmpeg writes almost none of these, so they are copied from the source.
 
-use super::metadata::{ARTWORK, text};
+use super::metadata::{self, ARTWORK, tag_name, text};
 use super::{Kind, XMP_UUID, at, boxed, children, content, find, movie, parse, rewrite, top_level};
 use crate::ffmpeg::Failure;
 use crate::ffmpeg::streams::Streams;
-use crate::film::tags;
+use crate::film::tags::{self, Tags};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// The kinds of user data with a place, a time or a camera. Those from `CNTH` on belong to Canon, Nikon, Panasonic, Leica,
-/// Olympus, Pentax, Fujifilm, Casio, Kodak, Ricoh, Samsung and GoPro.
+/// Olympus, Pentax, Fujifilm, Casio, Kodak, Ricoh, Samsung, GoPro and dashcams.
 const USER_DATA: &str = "©xyz loci ©day date ©mak ©mod ©mdl ©csn manu modl auth XMP_ CNTH CNMN CNCV CNFV NCDT PANA LEIC OLYM \
-                         TAGS MVTG FFMV QVMI DcMD RMKN INFO smta @sec @day @mak @mod @xyz GPMF FIRM LENS CAME";
-/// The type of the box in which Canon's MP4 files describe the camera.
-const CANON_UUID: u128 = 0x85c0_b687_820f_11e0_8111_f4ce_462b_6a48;
+                         TAGS MVTG FFMV QVMI DcMD RMKN INFO smta @sec @day @mak @mod @xyz GPMF FIRM LENS CAME PENT PXMN cmnm slno SNum";
+/// The types of the boxes in which the MP4 files of Canon and of Sony describe the camera.
+const MAKER_UUIDS: [u128; 2] = [
+    0x85c0_b687_820f_11e0_8111_f4ce_462b_6a48,
+    0x5553_4d54_21d2_4fce_bb88_695c_fac9_c740,
+];
+/// Parts of the names of those keys of a track that describe the recording, and not its encoding.
+const TRACK_KEYS: [&str; 6] = [
+    ".camera.",
+    ".location.",
+    ".make",
+    ".model",
+    ".creationdate",
+    ".content.identifier",
+];
 /// The starts of the keys that describe the old encoding or a second view.
 const REPLACED_KEYS: [&str; 3] = [
     ARTWORK,
@@ -75,6 +87,15 @@ impl GalleryTags {
         has_times && self.tags.iter().all(|tag| found.tags.contains(tag))
     }
 
+    /// Removes from the `tags` of a result the places that these state too. A user who removes the place with an editor would
+    /// otherwise leave a copy.
+    pub(crate) fn remove_places_from(&self, tags: &mut Tags) {
+        let is_place = |name: &str| tags::is_named(name, "location") || name.contains(".location.");
+        let movie = self.added_to(&[]).unwrap_or_default();
+        let stated = tags::flatten(&metadata::values(&movie));
+        tags.retain(|name, text| !is_place(name) || stated.get(name) != Some(text));
+    }
+
     /// Adds the tags to the draft of a result, unless it has them.
     pub(crate) fn write(&self, result: &Path) -> Result<(), Failure> {
         let found = Self::read(result);
@@ -94,7 +115,6 @@ impl GalleryTags {
         let Ok((_, movie)) = movie(path) else {
             return this;
         };
-        this.times = find(&movie, b"mvhd").and_then(read_times);
         let user_data = children(&movie).filter(|(kind, _)| kind == b"udta");
         let user_data: Vec<_> = user_data.flat_map(|(_, boxes)| children(boxes)).collect();
         // ffmpeg puts its keys into the user data.
@@ -103,9 +123,16 @@ impl GalleryTags {
             .flat_map(read_keys);
         this.add_keys(Parent::Movie, &keys.collect::<Vec<_>>());
         let picture = children(&movie).find(|(kind, track)| kind == b"trak" && is_picture(track));
-        let keys = children(picture.map_or(&[], |(_, track)| track)).flat_map(read_keys);
-        // The other keys of a track describe the encoding.
-        let camera: Vec<_> = keys.filter(|key| key.name.contains(".camera.")).collect();
+        let picture = picture.map_or(&[][..], |(_, track)| track);
+        let media_header = find(picture, b"mdia").and_then(|media| find(media, b"mdhd"));
+        this.times = [find(&movie, b"mvhd"), media_header]
+            .into_iter()
+            .flatten()
+            .find_map(read_times);
+        let keys = children(picture).flat_map(read_keys);
+        let camera: Vec<_> = keys
+            .filter(|key| TRACK_KEYS.iter().any(|part| key.name.contains(part)))
+            .collect();
         this.add_keys(Parent::Picture, &camera);
         for (kind, content) in user_data {
             if USER_DATA
@@ -116,7 +143,11 @@ impl GalleryTags {
             }
         }
         for (kind, content) in children(&movie) {
-            if &kind == b"uuid" && content.starts_with(&CANON_UUID.to_be_bytes()) {
+            if &kind == b"uuid"
+                && MAKER_UUIDS
+                    .iter()
+                    .any(|id| content.starts_with(&id.to_be_bytes()))
+            {
                 this.add(Parent::Movie, kind, content);
             }
         }
@@ -124,17 +155,20 @@ impl GalleryTags {
         this
     }
 
-    /// Adds XMP, and the XML in which Sony's cameras describe a clip.
+    /// Adds XMP, the XML in which Sony's cameras describe a clip, and the time of some dashcams.
     fn add_top_level(&mut self, path: &Path) {
         // A file that ends early has the tags before its end.
         let _complete = parse(path, |file, bytes| {
             for (kind, place) in top_level(file, bytes) {
-                if &kind != b"uuid" && &kind != b"meta" {
+                if ![b"uuid", b"meta", b"IDIT"].contains(&&kind) {
                     continue;
                 }
                 let content = content(file, &place)?;
                 let is_xmp = content.starts_with(&XMP_UUID.to_be_bytes());
-                if is_xmp || &kind == b"meta" && find(content.get(4..)?, b"xml ").is_some() {
+                if is_xmp
+                    || &kind == b"IDIT"
+                    || &kind == b"meta" && find(content.get(4..)?, b"xml ").is_some()
+                {
                     self.add(Parent::File, kind, &content);
                 }
             }
@@ -152,9 +186,15 @@ impl GalleryTags {
                 .find(|(name, _)| name.eq_ignore_ascii_case(wanted));
             found.map(|(_, value)| value.as_str())
         };
+        // Of two values, such as a place and its correction by an editor, only the preferred one stays where galleries look.
+        let has_two_values = |kind| value(&format!("other_{}", tag_name(kind))).is_some();
+        self.tags
+            .retain(|tag| tag.parent != Parent::UserData || !has_two_values(tag.kind));
         if !self.has(Parent::Movie, b"meta") {
-            let local_time = streams.origin.get("date_recorded");
-            let local_time = local_time.map(|time| Key::new(&format!("{APPLE}creationdate"), time));
+            // A year or a day would replace a better time.
+            let local_time = value("date_recorded").filter(|time| time.contains(':'));
+            let local_time = local_time
+                .map(|time| Key::new(&format!("{APPLE}creationdate"), &time.replacen(' ', "T", 1)));
             let of_apple = streams
                 .tags
                 .iter()

@@ -222,7 +222,7 @@ fn add_user_data(kind: Kind, content: &[u8], values: &mut Vec<Value>) -> Option<
     Some(())
 }
 
-fn tag_name(kind: Kind) -> String {
+pub(super) fn tag_name(kind: Kind) -> String {
     name_in(TAG_NAMES, kind).map_or_else(|| tool::text(&kind).into_owned(), str::to_owned)
 }
 
