@@ -56,7 +56,8 @@ pub struct Contents {
     pub streams: Streams,
     /// The display time of each frame in the time base of the video stream, in the order of display.
     pub frames: Vec<i64>,
-    /// The number of pictures before the first frame that a decoder returns, but without the pictures to which they refer.
+    /// The number of pictures before the first frame that a decoder returns, but without the pictures to which they refer or
+    /// without a time.
     pub incomplete: usize,
     /// The time at which the display of the last frame ends, in the same unit.
     pub end: i64,
@@ -65,6 +66,8 @@ pub struct Contents {
     /// Whether the display times of the packets are missing, as in some AVI files, or cannot be copied. `packets` are then
     /// those of a copy that stores each frame as a key frame.
     pub untimed: bool,
+    /// Those of the `incomplete` pictures that have no time. Matroska has them before time 0 if it was cut without encoding.
+    pub lead_in: usize,
     /// Whether no frame has a time in the file, as in a raw stream. They follow each other from time 0 on.
     pub has_no_times: bool,
     /// Whether frames share a time in the file, as in the recordings of browsers. Each further one has the next tick here.
@@ -182,7 +185,9 @@ fn examine(
     let has_no_times = video.has_no_times;
     let untimed = !video.is_in_order()
         || has_no_times
+        || video.lead_in > 0
         || video.has_early_display
+        || times::repeat_in_packets(&video)
         || delay.is_some_and(|delay| video.exceeds(delay));
     if untimed {
         (video, video_errors) = read_all(false)?;
@@ -193,7 +198,7 @@ fn examine(
         });
         video.packets = copy.collect();
     }
-    let incomplete = video.remove_incomplete();
+    let incomplete = video.lead_in + video.remove_incomplete();
     let appearance = &mut streams.video.appearance;
     let key = video.packets.iter().position(|packet| packet.key);
     add_hdr(tools, file, key.unwrap_or(0) + 1, appearance)?;
@@ -227,7 +232,8 @@ fn examine(
 
     let first = video.frames.first().copied().unwrap_or(0);
     let first_s = base.seconds(first);
-    let start_s = base.seconds(video.start.unwrap_or(first));
+    let lead_in_s = video.lead_in as f64 / streams.video.frame_rate.value();
+    let start_s = base.seconds(video.start.unwrap_or(first)) - lead_in_s;
     let skipped_s = first_s - audio.iter().map(|it| it.start_s).fold(start_s, f64::min);
     signs.check_start(skipped_s);
     let last = video.frames.last().copied().unwrap_or(0);
@@ -258,6 +264,7 @@ fn examine(
         end,
         packets: video.packets,
         untimed,
+        lead_in: video.lead_in,
         has_no_times,
         has_equal_times,
         from_packets,

@@ -23,6 +23,9 @@ const CHUNKS_MAX: f64 = 10_000.0;
 /// Maximum error of the end of a film with a constant rate. Containers round or estimate it.
 const END_ROUNDING_US: i64 = 50_000;
 
+/// The most by which a constant rate moves a frame. iPhones count in 1/600 s, and such a step is their real jitter.
+const ROUNDING_MAX_S: f64 = 0.001;
+
 /// The part of the film for one job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
@@ -74,6 +77,9 @@ pub struct Plan {
     pub last_frame_us: i64,
     /// Whether the packets of the film have no usable display times, so that it is decoded before it is split.
     pub untimed: bool,
+    /// The frames at the start of the source that are left out because they have no time.
+    #[serde(default)]
+    pub lead_in: usize,
     /// See [`Contents::has_no_times`].
     #[serde(default)]
     pub has_no_times: bool,
@@ -179,6 +185,7 @@ pub fn plan(
         constant_rate,
         last_frame_us,
         untimed: film.untimed,
+        lead_in: film.lead_in,
         has_no_times: film.has_no_times,
         has_equal_times: film.has_equal_times,
         from_packets: film.from_packets,
@@ -207,7 +214,7 @@ impl Clock<'_> {
 fn constant_rate(frames: &[i64], time_base: Ratio, rate: Ratio) -> Option<Ratio> {
     let origin = *frames.first()?;
     let frame_s = 1.0 / rate.value();
-    let tolerance = (time_base.value() * 1.01).min(frame_s / 4.0);
+    let tolerance = (time_base.value().min(ROUNDING_MAX_S) * 1.01).min(frame_s / 4.0);
     let constant = frames
         .iter()
         .enumerate()

@@ -139,6 +139,9 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
     let mut filters = if plan.has_no_times {
         let frame_s = plan.length_us as f64 / 1e6 / f64::from(plan.frames);
         format!("setpts=round(N*{frame_s}/TB)")
+    } else if plan.lead_in > 0 {
+        // ffmpeg invents times for these frames.
+        format!("trim=start_frame={}", plan.lead_in)
     } else {
         trim(plan.origin_us as f64 / 1e6, guard_us)
     };

@@ -322,8 +322,13 @@ fn complete(source: &Contents, accept_damage: bool) -> Check {
     }
     let mut remarks = Vec::new();
     if source.skipped_s > END_TOLERANCE_S {
+        let why = if source.lead_in > 0 {
+            "lie before its start"
+        } else {
+            "contain no complete picture"
+        };
         remarks.push(format!(
-            "its first {:.2} s are left out, because they contain no complete picture",
+            "its first {:.2} s are left out, because they {why}",
             source.skipped_s
         ));
     }

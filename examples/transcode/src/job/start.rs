@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// The label of the jobs of a film. Its value is the key of the film.
 pub const LABEL: &str = "film";
-/// Change this number if the same film with the same settings is cut or encoded in another way.
+/// Change this number if the jobs of an unfinished run would not fit those of this version. Such runs then start again.
 const PLAN_VERSION: u32 = 10;
 
 /// The run of a film.

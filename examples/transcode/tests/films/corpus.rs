@@ -29,7 +29,7 @@ fn corpus() -> Vec<Film> {
     vec![
         // Time
         film("variable.mkv", &[format!("-f lavfi -i testsrc2=s=128x96:r=60:d=1.6,select='gt(random(1)\\,0.6)' -fps_mode vfr {X264} -g 8")], (types, "video")),
-        film("negative.mkv", &[format!("{plain} -c:a flac -output_ts_offset -0.6 -avoid_negative_ts disabled")], ("", "decode it into a container first")),
+        film("negative.mkv", &[format!("{plain} -c:a flac -output_ts_offset -0.6 -avoid_negative_ts disabled")], ("stream=nb_frames", "20")),
         film("negative.mp4", &[format!("{plain} -output_ts_offset -0.2")], (types, "video audio")),
         film("huge.ts", &[format!("{plain} -output_ts_offset 90000")], (types, "video audio")),
         film("wrapping.ts", &[format!("{plain} -output_ts_offset 95441.6")], (types, "video audio")),

@@ -59,6 +59,8 @@ pub(super) struct VideoFrames {
     pub(super) has_early_display: bool,
     /// Whether there are frames, and none has a time.
     pub(super) has_no_times: bool,
+    /// The frames without a time before the first one that has one.
+    pub(super) lead_in: usize,
     /// The display time and the duration of the packet that is displayed last.
     pub(super) last_packet: Option<(i64, i64)>,
     /// The position of the first packet in the file.
@@ -254,9 +256,10 @@ fn collect_video(
         if field(line, "best_effort_timestamp").is_some() {
             // The last frames of AVI files with B-frames have no time either.
             let next = (video.frames.last()).map(|last| last + video.last_duration.max(1));
-            let next = next.or(Some(0)).filter(|_| !calculated_times);
+            let next = next.filter(|_| !calculated_times);
             match number("best_effort_timestamp").or(next) {
                 Some(pts) => video.frames.push(pts),
+                None if video.frames.is_empty() => video.lead_in += 1,
                 None => without_time += 1,
             }
             if number("key_frame") == Some(0) && field(line, "pict_type") != Some("I") {
@@ -265,8 +268,9 @@ fn collect_video(
             let timecode = field(line, "timecode").filter(|_| video.frames.len() < TIMECODES_MAX);
             let timecode = video.frames.last().zip(timecode);
             (video.timecodes).extend(timecode.map(|(pts, it)| (*pts, it.to_owned())));
-            if video.frames.len().is_multiple_of(REPORT_FRAMES) && without_time == 0 {
-                tools.report(video.frames.len(), "frames read");
+            let read = video.lead_in + video.frames.len();
+            if read.is_multiple_of(REPORT_FRAMES) {
+                tools.report(read, "frames read");
             }
             video.last_duration = number("duration")
                 .or_else(|| number("pkt_duration"))
@@ -288,8 +292,18 @@ fn collect_video(
             video.properties.insert(Property::Afd);
         }
     })?;
-    video.has_no_times = without_time > 0 && video.frames.is_empty();
-    if without_time > 0 && !video.has_no_times {
+    if video.frames.is_empty() && video.lead_in > 0 {
+        let numbers = 0..std::mem::take(&mut video.lead_in) as i64;
+        video.frames = numbers
+            .map(|number| {
+                number
+                    .saturating_mul(video.last_duration.max(1))
+                    .min(TIME_MAX)
+            })
+            .collect();
+        video.has_no_times = true;
+    }
+    if without_time > 0 {
         return Err(Cause::NeedsRepair.refusal(format_args!(
             "{without_time} frames have no display time; decode it into a container first: \
              ffmpeg -i IN -c:v ffv1 OUT.mkv"

@@ -36,9 +36,42 @@ pub(super) fn separate_with_packets(video: &mut VideoFrames, time_base: Ratio) -
     true
 }
 
+/// Whether two frames have packets with the same time. The decoder may tell them apart by their times of decoding, which a copy
+/// does not keep. The two fields of one frame can share a time too, but then there are twice as many packets.
+pub(super) fn repeat_in_packets(video: &VideoFrames) -> bool {
+    let (Some(first), Some(last)) = (video.frames.first(), video.frames.last()) else {
+        return false;
+    };
+    let times = video.packets.iter().filter_map(|packet| packet.pts);
+    let mut times: Vec<i64> = times
+        .filter(|time| (first..=last).contains(&time))
+        .collect();
+    times.sort_unstable();
+    times.len() == video.frames.len() && times.windows(2).any(|pair| pair[0] == pair[1])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ffmpeg::probe::Packet;
+
+    #[test]
+    fn a_repeated_time_counts_unless_it_is_that_of_two_fields() {
+        let repeats = |packets: &[i64], frames: &[i64]| {
+            let packet = |time: &i64| Packet {
+                pts: Some(*time),
+                key: false,
+            };
+            repeat_in_packets(&VideoFrames {
+                packets: packets.iter().map(packet).collect(),
+                frames: frames.to_vec(),
+                ..VideoFrames::default()
+            })
+        };
+        assert!(repeats(&[-10, 0, 0, 10, 5], &[0, 1, 5, 10]));
+        assert!(!repeats(&[-10, 0, 10, 5], &[0, 5, 10]));
+        assert!(!repeats(&[0, 0, 5, 5], &[0, 5]));
+    }
 
     #[test]
     fn only_a_small_step_back_is_repaired() {

@@ -36,6 +36,7 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
         end: last + (last - first) / (frames.len() as i64 - 1).max(1),
         packets: packets.to_vec(),
         untimed: false,
+        lead_in: 0,
         has_no_times: false,
         has_equal_times: false,
         from_packets: false,
@@ -224,4 +225,14 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn the_jitter_of_an_iphone_is_no_constant_rate() {
+    let rate = |frames: &[i64], time_base: &str| {
+        constant_rate(frames, time_base.parse().unwrap(), "30/1".parse().unwrap())
+    };
+    assert!(rate(&[0, 20, 40, 60], "1/600").is_some());
+    assert!(rate(&[0, 33, 67, 100], "1/1000").is_some());
+    assert_eq!(rate(&[0, 20, 41, 60], "1/600"), None);
 }
