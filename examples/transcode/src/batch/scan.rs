@@ -87,7 +87,7 @@ pub(crate) async fn scan(inputs: &[PathBuf], output: &Path) -> anyhow::Result<Fo
     if found.sources.is_empty() {
         let notes = String::from_iter(found.notes().map(|it| format!("\n{it}")));
         return Err(refusal(format!(
-            "the input contains no file with the extension of a video, such as .mp4; check its path{notes}"
+            "the input contains no film, which is a file with the extension of a video, such as .mp4; check its path{notes}"
         )));
     }
     Ok(found)
