@@ -8,12 +8,13 @@ use crate::film::matroska;
 use crate::film::tags::{self, Tags};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
-/// The bytes at the start of a file that are searched.
+/// The bytes at the start or the end of a file that are searched.
 const HEAD_BYTES: u64 = 256 << 10;
 /// The ID of the object with the properties of an ASF file (section 3.2 of its specification).
 const ASF_PROPERTIES: &[u8] = b"\xa1\xdc\xab\x8c\x47\xa9\xcf\x11\x8e\xe4\0\xc0\x0c\x20\x53\x65";
@@ -66,10 +67,12 @@ impl Report {
             }
             _ => Vec::new(),
         };
-        let known = tags
-            .into_iter()
-            .filter_map(|(name, text)| Some((name.to_owned(), text?)));
-        known.collect()
+        // Adobe's programs state the time in XMP, at the start of FLV and at the end of AVI.
+        let has_xmp = ["flv", "avi"].contains(&self.container());
+        let of_xmp = has_xmp.then(|| xmp_time(&head(file)).or_else(|| xmp_time(&tail(file))));
+        let all = zoned_tags(of_xmp.flatten()).into_iter().chain(tags);
+        all.filter_map(|(name, text)| Some((name.to_owned(), text?)))
+            .collect()
     }
 }
 
@@ -92,10 +95,21 @@ pub(super) fn of_matroska(header: &matroska::Header) -> Tags {
 }
 
 fn head(file: &Path) -> Vec<u8> {
+    part(file, SeekFrom::Start(0))
+}
+
+/// It is empty for a file that is no longer than its head.
+fn tail(file: &Path) -> Vec<u8> {
+    part(file, SeekFrom::End(-HEAD_BYTES.cast_signed()))
+}
+
+fn part(file: &Path, start: SeekFrom) -> Vec<u8> {
     let mut bytes = Vec::new();
     // ffprobe has just read the file, and the next step reports an error.
-    let _unreadable =
-        std::fs::File::open(file).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut bytes));
+    let _unreadable = std::fs::File::open(file).and_then(|mut file| {
+        file.seek(start)?;
+        file.take(HEAD_BYTES).read_to_end(&mut bytes)
+    });
     bytes
 }
 
@@ -112,6 +126,23 @@ fn asf_time(head: &[u8]) -> Option<Timestamp> {
     let ticks = i64::from_le_bytes(*after(head, ASF_PROPERTIES)?.get(32..)?.first_chunk()?);
     let seconds = (ticks / 5_000_000 + 1) / 2 - ASF_EPOCH_S;
     Timestamp::from_second(seconds).ok().filter(|_| seconds > 0)
+}
+
+/// Reads the time of creation, which is an attribute or an element.
+fn xmp_time(bytes: &[u8]) -> Option<(Timestamp, Offset)> {
+    let mut parts = after(bytes, b"xmp:CreateDate")?.split(|byte| b"\"'<>".contains(byte));
+    let text = str::from_utf8(parts.nth(1)?).ok()?;
+    let offset = Pieces::parse(text).ok()?.to_numeric_offset()?;
+    Some((text.parse().ok()?, offset))
+}
+
+/// Returns the tags for a time whose zone is known.
+fn zoned_tags(time: Option<(Timestamp, Offset)>) -> Vec<(&'static str, Option<String>)> {
+    let local = |(time, offset): (Timestamp, Offset)| time.display_with_offset(offset).to_string();
+    vec![
+        ("creation_time", time.map(|(time, _)| time.to_string())),
+        ("date_recorded", time.map(local)),
+    ]
 }
 
 fn avi_time(head: &[u8]) -> Option<Timestamp> {
@@ -181,7 +212,6 @@ fn camcorder_entries(head: &[u8], id: &str) -> Option<Entries> {
 }
 
 fn camcorder_tags(entries: &Entries) -> Vec<(&'static str, Option<String>)> {
-    let time = camcorder_time(entries);
     let maker = entries.get(&0xe0).and_then(|[high, low, ..]| {
         let code = u16::from_be_bytes([*high, *low]);
         CAMCORDER_MAKERS.iter().find(|(known, _)| *known == code)
@@ -193,16 +223,13 @@ fn camcorder_tags(entries: &Entries) -> Vec<(&'static str, Option<String>)> {
         .collect();
     // Other makers store other data in these entries.
     let has_model = maker.is_some_and(|(_, name)| *name == "Sony") && !model.is_empty();
-    vec![
-        ("creation_time", time.map(|(time, _)| time.to_string())),
-        (
-            "date_recorded",
-            time.map(|(time, offset)| time.display_with_offset(offset).to_string()),
-        ),
+    let mut tags = zoned_tags(camcorder_time(entries));
+    tags.extend([
         ("make", maker.map(|(_, name)| (*name).to_owned())),
         ("model", has_model.then_some(model)),
         ("location", camcorder_place(entries)),
-    ]
+    ]);
+    tags
 }
 
 fn camcorder_time(entries: &Entries) -> Option<(Timestamp, Offset)> {
@@ -285,6 +312,18 @@ mod tests {
         ] {
             let time = clock_time(text).map(|time| time.to_string());
             assert_eq!(time.as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn xmp_has_the_time_in_an_attribute_or_an_element() {
+        for xml in [
+            r#"<a xmp:CreateDate="2013-10-09T02:09:47+04:00"/>"#,
+            "<xmp:CreateDate>2013-10-09T02:09:47+04:00</xmp:CreateDate>",
+        ] {
+            let tags = zoned_tags(xmp_time(xml.as_bytes())).into_iter();
+            let texts: Vec<String> = tags.filter_map(|(_, text)| text).collect();
+            assert_eq!(texts, ["2013-10-08T22:09:47Z", "2013-10-09T02:09:47+04:00"]);
         }
     }
 
