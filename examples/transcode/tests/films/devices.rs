@@ -65,11 +65,16 @@ fn a_still_or_a_preview_is_left_out_and_a_second_camera_is_refused() {
 #[test]
 #[ignore = "needs ffmpeg"]
 fn a_spatial_video_loses_its_second_view() {
-    let (_dir, film) = source(&format!("{SHORT} -preset ultrafast"), "film.mp4");
+    let (_dir, film) = source(
+        &format!("{SHORT} -c:v libx265 -preset ultrafast -x265-params log-level=none"),
+        "film.mp4",
+    );
     let mut bytes = std::fs::read(&film).unwrap();
     let at = bytes.windows(4).rposition(|kind| kind == b"pasp").unwrap();
-    // The configuration of a second layer without any parameters.
-    bytes[at..][..12].copy_from_slice(b"lhvC\x01\xf0\0\xfc\xc3\0\0\0");
+    // This box and the one with the bit rate become the configuration of a second layer without any parameters.
+    assert_eq!(&bytes[at + 16..][..4], b"btrt");
+    let layer = [&b"\0\0\0\x24lhvC\x01\xf0\0\xfc\xc3"[..], &[0; 23]].concat();
+    bytes[at - 4..][..layer.len()].copy_from_slice(&layer);
     std::fs::write(&film, bytes).unwrap();
     loses_with("", &film, "second-view", "spatial video");
 }
