@@ -61,5 +61,6 @@ def lost_facts(source: Path, result: Path) -> list[str]:
     # exiftool reads the time of Matroska in UTC, and then the local one under the same name.
     if result.suffix == ".mkv":
         times = exiftool("-a", "-s3", "-DateTimeOriginal", result.absolute()).decode().splitlines()
-        found |= {"time": time for time in map(plain, times) if time == wanted.get("time")}
+        if "time" in wanted and wanted["time"] in map(plain, times):
+            found["time"] = wanted["time"]
     return [fact for fact, value in wanted.items() if found.get(fact) != value]
