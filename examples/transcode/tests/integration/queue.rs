@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use transcode::ffmpeg::{Failure, Tools};
+use transcode::film::codec::Codec;
 use transcode::film::settings::Settings;
 use transcode::film::{test_film, verify};
 use transcode::item::Request;
@@ -348,10 +349,11 @@ async fn an_unreadable_chunk_is_a_dead_letter_with_its_reason() {
 
     // A refusal by the split is the whole message.
     let mut request = request;
-    request.settings.tracks.audio = "fre".to_owned();
+    request.settings.codec = Codec::Av1;
+    request.settings.ladder = vec!["16p".parse().unwrap()];
     let film = start::start(&queue, QUEUE, &source, &request, &[]).await;
     let refused = film.unwrap().follow(Duration::from_secs(300), |_| {}).await;
     let said = refused.unwrap_err().to_string();
-    let expected = "the film is refused: the film has no track";
+    let expected = "the film is refused: the codec does not fit the film";
     assert!(said.starts_with(expected), "{said}");
 }
