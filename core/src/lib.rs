@@ -56,9 +56,9 @@ pub use net::tls;
 #[cfg(feature = "client")]
 pub use net::{client, grpc_channel};
 pub use net::{dns, greeting, grpc_status, grpc_timeout, token};
-#[doc(hidden)]
-pub use pure::value;
 pub use pure::{codec, error, hash, lease, machine, metrics, table, text, types};
+#[doc(hidden)]
+pub use pure::{pressure, value};
 pub use request::{access, budget, key, retry, sequence, service};
 
 pub use error::{Code, Error};

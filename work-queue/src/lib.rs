@@ -78,12 +78,12 @@ pub use blobs::BackupBucket;
 pub use blobs::{BlobEntry, BlobError, Blobs};
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, BlobSettings,
-    BlobStoreView, BlobUsage, ChildView, Concurrency, Counts, Dedupe, DedupeUntil, Dependency,
-    DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobId, JobRules, JobView, JoinBy,
-    KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order, Origin, Overlap,
-    PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent, QueueView, Rate,
-    Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView, Schedule,
-    ScheduleView, Settings, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
+    BlobStoreView, BlobUsage, Cause, Causes, ChildView, Concurrency, Counts, Dedupe, DedupeUntil,
+    Dependency, DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobFilter, JobId,
+    JobRules, JobView, JoinBy, KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency,
+    Order, Origin, Overlap, PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent,
+    QueueView, Rate, Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView,
+    Schedule, ScheduleView, Settings, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
     StageResources, StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue,
     WorkerState, WorkerView, limits,
 };
@@ -91,8 +91,8 @@ pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, Stage
 #[doc(hidden)]
 pub use queue::requests;
 pub use queue::{
-    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobFilter, JobSelection,
-    Producer, Queue, Receipt, Run,
+    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, Producer,
+    Queue, Receipt, Run,
 };
 #[doc(hidden)]
 pub use worker::planted;

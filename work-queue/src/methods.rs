@@ -21,6 +21,8 @@ macro_rules! methods {
                     [check: Ok(()), apply: pause(&queue, true)];
                 resume_queue ResumeQueueRequest Done = Resume { queue }
                     [check: Ok(()), apply: pause(&queue, false)];
+                mark_moved MarkMovedRequest Done = MarkMoved { queue, to }
+                    [check: text("to", to), apply: mark_moved(&queue, to)];
                 purge_queue PurgeQueueRequest CountResponse = Purge { queue }
                     [check: Ok(()), apply: purge(&queue)];
                 drain_queue DrainQueueRequest Done = Drain { queue }
@@ -93,6 +95,8 @@ macro_rules! methods {
                 list_jobs ListJobsRequest ListJobsResponse = Jobs {
                     queue, state, label, after = page_token, limit = page_size
                 };
+                find_jobs FindJobsRequest ListJobsResponse = FindJobs { queue, filter, after = page_token, limit = page_size };
+                list_causes ListCausesRequest ListCausesResponse = Causes { queue, after = page_token };
                 get_batch GetBatchRequest Batch = Batch { batch };
                 list_batches ListBatchesRequest ListBatchesResponse = Batches { after = page_token, limit = page_size };
                 batch_results BatchResultsRequest BatchResultsResponse = BatchResults {
@@ -142,7 +146,7 @@ macro_rules! operations {
             pub(crate) fn operation(&self) -> &'static str {
                 match self {
                     $(Self::$kind { .. } => stringify!($query),)*
-                    Self::Owners { .. } => "other",
+                    Self::Owners { .. } | Self::Scan { .. } | Self::Listed { .. } => "other",
                 }
             }
         }

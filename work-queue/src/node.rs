@@ -1,5 +1,8 @@
 //! Implements [`QueueService`] with a replica in this process.
 
+mod payload;
+mod search;
+
 use crate::blobs::OWN;
 use crate::check;
 use crate::machine::{Answer, Command, Query, QueueStateMachine, Renewal, Renewed, Reply, limits};
@@ -11,6 +14,7 @@ use quorate_core::error::{Code, Error};
 use quorate_core::machine::Origin;
 use quorate_core::node::{LogStore, Node, Store};
 use quorate_core::types::Name;
+use search::Search;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -106,6 +110,18 @@ impl QueueService for QueueNode {
             check::at_level(&mut command, level)?;
             timeout = timeout.saturating_sub(begin.elapsed());
         }
+        if let Command::Redrive {
+            queue,
+            redrive,
+            after,
+        } = &command
+            && search::is_needed(self, redrive)
+        {
+            let begin = Instant::now();
+            let search = Search::new(self, queue, timeout);
+            command = Box::pin(search.redrive(redrive, *after)).await?;
+            timeout = timeout.saturating_sub(begin.elapsed());
+        }
         if let Command::CollectBlobs {
             cluster_id, names, ..
         } = &command
@@ -149,15 +165,34 @@ impl QueueService for QueueNode {
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
         let (wait, mut timeout) = (query.wait(), caller.timeout);
-        let needed = limits::TEMPORARY_LEVEL;
+        let needed = match query {
+            Query::WaitForWork { .. } => {
+                Some((limits::TEMPORARY_LEVEL, "waiting for several queues"))
+            }
+            Query::Causes { .. } => Some((limits::OUTAGE_LEVEL, "grouping jobs by cause")),
+            Query::FindJobs { .. } => Some((limits::OUTAGE_LEVEL, "searching jobs")),
+            _ => None,
+        };
         // A leader of an earlier version could not decode the query.
-        if matches!(query, Query::WaitForWork { .. }) && self.applied_level() < needed {
+        if let Some((needed, feature)) = needed.filter(|(needed, _)| self.applied_level() < *needed)
+        {
             let begin = Instant::now();
             let level = Box::pin(self.active_level(timeout)).await?;
-            check::feature_at_level("waiting for several queues", needed, level)?;
+            check::feature_at_level(feature, needed, level)?;
             timeout = timeout.saturating_sub(begin.elapsed());
         }
-        let mut answer = self.watch(query, wait, timeout).await?;
+        let mut answer = match query {
+            Query::FindJobs {
+                queue,
+                filter,
+                after,
+                limit,
+            } => Box::pin(Search::new(self, &queue, timeout).jobs(&filter, after, limit)).await?,
+            Query::Causes { queue, after } => {
+                Box::pin(Search::new(self, &queue, timeout).causes(after)).await?
+            }
+            query => self.watch(query, wait, timeout).await?,
+        };
         if let Answer::BlobStore(view) = &mut answer {
             view.cluster_id = cluster_of(self)?;
         }

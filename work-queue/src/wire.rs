@@ -8,12 +8,12 @@
 use crate::check::within;
 use crate::machine::{
     Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, BlobSettings,
-    BlobStoreView, BlobUsage, CacheAction, CacheKey, CacheLookup, CacheNote, ChildView, Command,
-    Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure,
-    Fairness, FolderState, Handover, Item, ItemPosition, ItemView, JobChange, JobId, JobRules,
-    JobView, JoinBy, Lease, LeaseId, LeaseRequest, Missed, NewJob, NewRun, OnDead,
-    OnDeadDependency, Order, Origin, Overlap, PipelineSpec, PipelineView, Position, Progress,
-    Quarantine, Query, QueueEvent, QueueView, Redrive, Renewal, Renewed, Reply, Resource,
+    BlobStoreView, BlobUsage, CacheAction, CacheKey, CacheLookup, CacheNote, Cause, Causes,
+    ChildView, Command, Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId,
+    EventKind, Failure, Fairness, FolderState, Handover, Item, ItemPosition, ItemView, JobChange,
+    JobFilter, JobId, JobRules, JobView, JoinBy, Lease, LeaseId, LeaseRequest, Missed, NewJob,
+    NewRun, OnDead, OnDeadDependency, Order, Origin, Overlap, PipelineSpec, PipelineView, Position,
+    Progress, Quarantine, Query, QueueEvent, QueueView, Redrive, Renewal, Renewed, Reply, Resource,
     Resources, Rule, RunId, RunState, RunView, Schedule, ScheduleView, SessionId, Settings, Settle,
     Settled, Settlement, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
     StageResources, StageState, StageView, State, Subject, Tick, Waiting, WorkerJob, WorkerQueue,
@@ -114,6 +114,7 @@ values! {
     Box<Settings> = Option<pb::Settings>, |settings| (*settings).into_pb(), |pb| Settings::from_pb(pb).map(Self::new);
     Box<Schedule> = Option<pb::Schedule>, |schedule| (*schedule).into_pb(), |pb| Schedule::from_pb(pb).map(Self::new);
     Redrive = Option<pb::Redrive>, |redrive| Some(redrive.into_pb()), |pb| Self::from_pb(pb.unwrap_or_default());
+    JobFilter = Option<pb::JobFilter>, |filter| Some(filter.into_pb()), |pb| Self::from_pb(pb.unwrap_or_default());
     Dedupe = pb::job_rules::Dedupe, |dedupe| match dedupe {
         Self::Until(until) => pb::job_rules::Dedupe::DedupeUntil(until.into_pb()),
         Self::WindowMs(ms) => pb::job_rules::Dedupe::DedupeWindowMs(ms),
@@ -356,7 +357,10 @@ messages! {
         not_before = not_before_ms
     }
     Counts = Counts { ready delayed leased completed dead cancelled blocked }
-    QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining held_dead temporary_ms }
+    QueueView = Queue {
+        name settings paused counts bytes oldest_age_ms waiting draining held_dead temporary_ms is_dead_letter_queue moved_to,
+        dead_removed_at = dead_removed_at_ms
+    }
     Waiting = Waiting { rule detail jobs, since = since_ms }
     JobRules = JobRules { dedupe depends_on timeout_ms, deadline = deadline_ms }
     Sharing = Sharing { concurrency_key fairness_key weight requires idempotent }
@@ -365,7 +369,9 @@ messages! {
     WorkerQueue = WorkerQueue { queue state reason running completed failed lost, since = since_ms, until = until_ms }
     Dependency = Dependency { id on_dead }
     Origin = Origin { job queue error }
-    Redrive = Redrive { state label error_contains older_than_ms max rate to dry_run }
+    Redrive = Redrive { state label error_contains older_than_ms max rate to dry_run cause payload_contains origin to_origin }
+    JobFilter = JobFilter { state label error_contains cause payload_contains origin }
+    Cause = Cause { id text origin dead retrying dead_letters example example_error, first = first_ms, last = last_ms }
     QueueEvent = Event { position kind }
     JobChange = JobChange { job state attempts, at = at_ms }
     Schedule = Schedule { cron timezone queue job missed overlap paused }
@@ -378,8 +384,8 @@ messages! {
     Progress = ProgressReport { done total unit message }
     JobView = Job {
         id queue state job failures losses releases attempts progress result result_is_json outputs waiting
-        dead_reason cancel_requested origin moved_to stage lost_values,
-        enqueued = enqueued_ms, finished = finished_ms, ready_at = ready_at_ms
+        dead_reason cancel_requested origin moved_to stage lost_values last_error attempt_count,
+        enqueued = enqueued_ms, finished = finished_ms, ready_at = ready_at_ms, removed_at = removed_at_ms
     }
     BatchView = Batch {
         id key queue state on_dead expected counts skipped join join_queue eta_ms,
@@ -487,6 +493,7 @@ settings! {
     max_bytes_per_key = max_bytes_per_key;
     quarantine = quarantine;
     speculation = speculation;
+    dead_retention_ms = dead_retention_ms;
 }
 
 macro_rules! pairs {
@@ -592,6 +599,14 @@ responses! {
         Reply |r| Self::Redriven(r.count, read("next_page_token", r.next_page_token)?);
     ListEventsResponse Answer::Events(items, next) => pb::ListEventsResponse { items: items.into_pb(), position: next.into_pb() },
         Answer |r| Self::Events(read("items", r.items)?, read("position", r.position)?);
+    ListCausesResponse Answer::Causes(causes, next) => pb::ListCausesResponse {
+        items: causes.items.into_pb(),
+        other_jobs: causes.other_jobs,
+        next_page_token: next.into_pb(),
+    }, Answer |r| Self::Causes(
+        Causes { items: read("items", r.items)?, other_jobs: r.other_jobs },
+        read("next_page_token", r.next_page_token)?,
+    );
     ScheduleStatus Answer::Schedule(view) => (*view).into_pb(), Answer |r| Self::Schedule(Box::new(Wire::from_pb(r)?));
     StartRunResponse Reply::Run(run, existing) => pb::StartRunResponse { run: run.0, existing },
         Reply |r| Self::Run(read("run", r.run)?, r.existing);

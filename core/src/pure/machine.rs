@@ -12,6 +12,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::error::Error;
+use crate::pressure::{Pressure, Shortage};
 use crate::types::{FencingToken, LogTime, MonoInstant, NUMBER_BITS, Name, Principal, Slot, Term};
 use crate::value::{Field, Lack, Ranges, Slice, Values};
 use serde::de::DeserializeOwned;
@@ -234,6 +235,35 @@ pub trait StateMachine: Sized + Send + 'static {
     fn release_memory(&self, _: LogTime) -> Option<Self::Command> {
         None
     }
+
+    /// Returns the command, if any, with which the leader responds to the use of its memory and disks. It may also remove other
+    /// data than [`StateMachine::release_memory`] does, and must exist at machine level `level`.
+    #[doc(hidden)]
+    fn relieve(&self, time: LogTime, _level: u16, pressure: Pressure) -> Option<Self::Command> {
+        pressure.is_low().then(|| self.release_memory(time))?
+    }
+
+    /// Returns the part of [`StateMachine::memory_bytes`] that goes away without an operator.
+    #[doc(hidden)]
+    fn transient_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns the memory that accepted work needs to end, in addition to [`StateMachine::memory_bytes`]. New data cannot use it.
+    #[doc(hidden)]
+    fn reserved_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Whether a command of the kind [`Growth::Continues`] adds only transient data, and brings accepted work closer to its end.
+    #[doc(hidden)]
+    fn advances_work(&self, _: &Self::Command) -> bool {
+        false
+    }
+
+    /// Sets the reason why this replica, if it leads, starts no work. Only queries and metrics may depend on it.
+    #[doc(hidden)]
+    fn set_shortage(&mut self, _: Option<Shortage>) {}
 
     /// Returns the empty state.
     fn new() -> Self;

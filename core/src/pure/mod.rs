@@ -6,6 +6,8 @@ pub mod hash;
 pub mod lease;
 pub mod machine;
 pub mod metrics;
+#[doc(hidden)]
+pub mod pressure;
 pub mod table;
 pub mod text;
 pub mod types;

@@ -134,6 +134,10 @@ pub struct Settings {
     /// The time limit of an attempt, unless its job or stage has one. 0 means no limit. A limit needs machine level 2.
     #[prost(uint64, optional, tag = "25")]
     pub timeout_ms: ::core::option::Option<u64>,
+    /// How long dead jobs are stored, instead of `retention_dead_ms`. The default of 14 days counts as unset: it applies only
+    /// while all three retentions are one day, and is otherwise absent from responses. Needs machine level 4.
+    #[prost(uint64, optional, tag = "26")]
+    pub dead_retention_ms: ::core::option::Option<u64>,
 }
 /// The rule by which a worker that fails jobs receives no more of them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -159,7 +163,8 @@ pub struct Speculation {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Waiting {
     /// `paused`, `delayed`, `dependency`, `position`, `no_worker`, `batch`, `cancelling`, `overlap`, `quota`, `concurrency`,
-    /// `rate`, `fairness`, `resources` or `quarantine`. Later versions add rules.
+    /// `rate`, `fairness`, `resources`, `quarantine`, `memory`, `disk`, `moved`, `dead_letters` or `isolation`. Later versions add
+    /// rules.
     #[prost(string, tag = "1")]
     pub rule: ::prost::alloc::string::String,
     /// Human-readable explanation.
@@ -215,6 +220,15 @@ pub struct Queue {
     /// For a temporary queue: the time without a request for work after which it is removed.
     #[prost(uint64, optional, tag = "10")]
     pub temporary_ms: ::core::option::Option<u64>,
+    /// When the next dead job is removed at the latest. This and the next two fields need machine level 4.
+    #[prost(uint64, optional, tag = "11")]
+    pub dead_removed_at_ms: ::core::option::Option<u64>,
+    /// Whether a queue names this one as its `dead_letter`.
+    #[prost(bool, tag = "12")]
+    pub is_dead_letter_queue: bool,
+    /// The cluster to which the queue has moved, until it is resumed here.
+    #[prost(string, optional, tag = "13")]
+    pub moved_to: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureQueueRequest {
@@ -251,6 +265,14 @@ pub struct DeleteQueueRequest {
     pub queue: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MarkMovedRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    /// A name of the other cluster, for operators.
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseQueueRequest {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
@@ -273,7 +295,8 @@ pub struct DrainQueueRequest {
 /// Selects jobs, which must match all filters, and states what happens to them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Redrive {
-    /// Dead, which is the default, ready or delayed. The last two need `to`.
+    /// Dead, ready or delayed. Ready jobs must move. Delayed jobs that stay become ready only if they have had an attempt.
+    /// The default is dead, or each job that has a cause if one of the last four fields is set.
     #[prost(enumeration = "JobState", tag = "1")]
     pub state: i32,
     #[prost(message, optional, tag = "2")]
@@ -296,6 +319,17 @@ pub struct Redrive {
     /// Only counts the jobs.
     #[prost(bool, tag = "8")]
     pub dry_run: bool,
+    /// See JobFilter. These four fields need machine level 4. A server before version 0.1.3 ignores them, so call FindJobs first.
+    #[prost(string, optional, tag = "9")]
+    pub cause: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "10")]
+    pub payload_contains: ::core::option::Option<::prost::alloc::string::String>,
+    /// Without `to`, it implies `to_origin`.
+    #[prost(string, optional, tag = "11")]
+    pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether dead letters return to the queues in which they have died.
+    #[prost(bool, tag = "12")]
+    pub to_origin: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedriveQueueRequest {
@@ -590,7 +624,7 @@ pub struct Job {
     pub losses: u32,
     #[prost(uint32, tag = "10")]
     pub releases: u32,
-    /// The last attempts, oldest first.
+    /// The last attempts, oldest first. The leader removes them when memory runs low.
     #[prost(message, repeated, tag = "11")]
     pub attempts: ::prost::alloc::vec::Vec<Attempt>,
     #[prost(message, optional, tag = "12")]
@@ -620,6 +654,15 @@ pub struct Job {
     /// Those of "payload", "result" and "log_tail" that are empty here, because they are damaged and no member has a copy.
     #[prost(string, repeated, tag = "22")]
     pub lost_values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the job has failed last. This and the next two fields need machine level 4.
+    #[prost(string, tag = "23")]
+    pub last_error: ::prost::alloc::string::String,
+    /// The number of attempts that have begun, including those that `attempts` lacks.
+    #[prost(uint32, tag = "24")]
+    pub attempt_count: u32,
+    /// When a final job is removed at the latest, once no batch or run needs it.
+    #[prost(uint64, optional, tag = "25")]
+    pub removed_at_ms: ::core::option::Option<u64>,
 }
 /// A job before it moved to another queue.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -683,7 +726,7 @@ pub struct CancelListedRequest {
 pub struct CancelJobsRequest {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
-    /// Ready, which is the default, delayed, blocked, leased or dead.
+    /// Ready, delayed, blocked, leased or dead. The default is ready, or all of these if one of the last four fields is set.
     #[prost(enumeration = "JobState", tag = "2")]
     pub state: i32,
     /// Only jobs with this label.
@@ -698,6 +741,15 @@ pub struct CancelJobsRequest {
     /// Continues an earlier request.
     #[prost(string, tag = "6")]
     pub page_token: ::prost::alloc::string::String,
+    /// See JobFilter. These four fields need machine level 4. A server before version 0.1.3 ignores them, so call FindJobs first.
+    #[prost(string, optional, tag = "7")]
+    pub error_contains: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "8")]
+    pub cause: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "9")]
+    pub payload_contains: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "10")]
+    pub origin: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelJobsResponse {
@@ -2116,6 +2168,87 @@ pub struct CollectBlobsResponse {
     #[prost(enumeration = "FolderState", repeated, tag = "1")]
     pub states: ::prost::alloc::vec::Vec<i32>,
 }
+/// Selects the jobs that match all given fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobFilter {
+    /// Only jobs in this state. Unspecified selects all.
+    #[prost(enumeration = "JobState", tag = "1")]
+    pub state: i32,
+    /// Only jobs with this label.
+    #[prost(message, optional, tag = "2")]
+    pub label: ::core::option::Option<Label>,
+    /// A part of the last error, or of the reason why the job is dead.
+    #[prost(string, optional, tag = "3")]
+    pub error_contains: ::core::option::Option<::prost::alloc::string::String>,
+    /// The ID of a cause.
+    #[prost(string, optional, tag = "4")]
+    pub cause: ::core::option::Option<::prost::alloc::string::String>,
+    /// A part of the payload. In JSON, escapes and the spaces between tokens do not matter.
+    #[prost(string, optional, tag = "5")]
+    pub payload_contains: ::core::option::Option<::prost::alloc::string::String>,
+    /// The queue from which the job has moved here.
+    #[prost(string, optional, tag = "6")]
+    pub origin: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindJobsRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub filter: ::core::option::Option<JobFilter>,
+    #[prost(uint32, tag = "3")]
+    pub page_size: u32,
+    #[prost(string, tag = "4")]
+    pub page_token: ::prost::alloc::string::String,
+}
+/// The failed jobs of a queue whose errors differ only in numbers and IDs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Cause {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The error, with `#` in place of numbers and IDs.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// For dead letters: the queue in which they have died.
+    #[prost(string, optional, tag = "3")]
+    pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// The numbers of the jobs that are dead, that wait for another attempt, and that wait in this dead-letter queue.
+    #[prost(uint64, tag = "4")]
+    pub dead: u64,
+    #[prost(uint64, tag = "5")]
+    pub retrying: u64,
+    #[prost(uint64, tag = "6")]
+    pub dead_letters: u64,
+    /// The job that has failed last, and its whole error.
+    #[prost(fixed64, tag = "7")]
+    pub example: u64,
+    #[prost(string, tag = "8")]
+    pub example_error: ::prost::alloc::string::String,
+    /// The earliest and the latest time at which one of the jobs had its last failure.
+    #[prost(uint64, tag = "9")]
+    pub first_ms: u64,
+    #[prost(uint64, tag = "10")]
+    pub last_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCausesRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListCausesResponse {
+    /// At most 500 causes. The one with the most jobs comes first.
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Cause>,
+    /// The number of failed jobs that `items` does not count, because there are too many causes.
+    #[prost(uint64, tag = "2")]
+    pub other_jobs: u64,
+    /// Set only if the queue is too large for one call. The next response has the causes of further jobs, which add to these.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Fairness {
@@ -3018,6 +3151,28 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ResumeQueue"));
             self.inner.unary(req, path, codec).await
         }
+        /// Pauses a queue, and records that it has moved to another cluster, until ResumeQueue is called. Needs machine level 4.
+        pub async fn mark_moved(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MarkMovedRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/MarkMoved",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "MarkMoved"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Rejects new jobs until no job waits or runs, or until ResumeQueue is called.
         pub async fn drain_queue(
             &mut self,
@@ -3528,6 +3683,56 @@ pub mod queues_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListJobs"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the jobs of a queue that match a filter. One call searches for up to three seconds. Needs machine level 4.
+        pub async fn find_jobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJobsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/FindJobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "FindJobs"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause. Needs machine level 4.
+        pub async fn list_causes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCausesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCausesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ListCauses",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListCauses"));
             self.inner.unary(req, path, codec).await
         }
         /// Cancels a job. The worker of a running job learns of it with its next heartbeat.
@@ -4437,6 +4642,11 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::ResumeQueueRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Pauses a queue, and records that it has moved to another cluster, until ResumeQueue is called. Needs machine level 4.
+        async fn mark_moved(
+            &self,
+            request: tonic::Request<super::MarkMovedRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Rejects new jobs until no job waits or runs, or until ResumeQueue is called.
         async fn drain_queue(
             &self,
@@ -4577,6 +4787,22 @@ pub mod queues_server {
             request: tonic::Request<super::ListJobsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListJobsResponse>,
+            tonic::Status,
+        >;
+        /// Lists the jobs of a queue that match a filter. One call searches for up to three seconds. Needs machine level 4.
+        async fn find_jobs(
+            &self,
+            request: tonic::Request<super::FindJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJobsResponse>,
+            tonic::Status,
+        >;
+        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause. Needs machine level 4.
+        async fn list_causes(
+            &self,
+            request: tonic::Request<super::ListCausesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCausesResponse>,
             tonic::Status,
         >;
         /// Cancels a job. The worker of a running job learns of it with its next heartbeat.
@@ -5217,6 +5443,49 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ResumeQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/MarkMoved" => {
+                    #[allow(non_camel_case_types)]
+                    struct MarkMovedSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::MarkMovedRequest>
+                    for MarkMovedSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MarkMovedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::mark_moved(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MarkMovedSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -6183,6 +6452,92 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListJobsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/FindJobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindJobsSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::FindJobsRequest>
+                    for FindJobsSvc<T> {
+                        type Response = super::ListJobsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindJobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::find_jobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindJobsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ListCauses" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListCausesSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::ListCausesRequest>
+                    for ListCausesSvc<T> {
+                        type Response = super::ListCausesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListCausesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_causes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListCausesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -149,6 +149,9 @@ fn objects(command: &Command) -> String {
     let other = match command {
         Command::Configure { settings, .. } => settings.dead_letter.as_ref().map(Name::as_str),
         Command::Redrive { redrive, .. } if redrive.dry_run => Some("dry run"),
+        Command::Redrive { redrive, .. } if redrive.returns_to_origin() => {
+            Some(redrive.origin.as_ref().map_or("each origin", Name::as_str))
+        }
         Command::Redrive { redrive, .. } => redrive.to.as_ref().map(Name::as_str),
         Command::PutSchedule { schedule, .. } => Some(schedule.queue.as_str()),
         Command::QuarantineWorker { worker, .. } | Command::ReleaseWorker { worker, .. } => {

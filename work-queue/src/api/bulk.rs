@@ -29,7 +29,9 @@ impl Api {
             "Idempotency-Key: the response is not stored, so a repeated request would cancel later jobs; set through to the last_job_id of a dry run, or omit the key"
         );
         let dry_run = if selection.dry_run { ", dry run" } else { "" };
-        let object = format!("{queue}, {}{dry_run}", selection.state);
+        let state = selection.filter().state;
+        let state = state.map_or_else(|| "any state".to_owned(), |state| state.to_string());
+        let object = format!("{queue}, {state}{dry_run}");
         // The audit log has one line for all jobs. A key would store one response for each job.
         let per_job = RequestContext {
             is_interactive: false,

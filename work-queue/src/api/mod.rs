@@ -37,6 +37,9 @@ use tokio_util::sync::CancellationToken;
 /// Maximum number of list queries that run at the same time.
 const PAGES_MAX: usize = 4;
 
+/// Maximum number of searches that run at the same time. Each can take seconds, so they must not hold back the lists.
+const SEARCHES_MAX: usize = 2;
+
 /// State that all handlers share.
 #[derive(Clone)]
 pub struct Api {
@@ -46,6 +49,7 @@ pub struct Api {
     role: ProcessRole,
     drain: CancellationToken,
     pages: Arc<FetchLimit>,
+    searches: Arc<FetchLimit>,
 }
 
 impl Api {
@@ -64,6 +68,7 @@ impl Api {
             role: ProcessRole::named(role),
             drain,
             pages: Arc::new(FetchLimit::new(PAGES_MAX)),
+            searches: Arc::new(FetchLimit::new(SEARCHES_MAX)),
         }
     }
 

@@ -142,6 +142,10 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
     let object = match query {
         Query::Queue { queue: name }
         | Query::Jobs { queue: name, .. }
+        | Query::FindJobs { queue: name, .. }
+        | Query::Scan { queue: name, .. }
+        | Query::Listed { queue: name, .. }
+        | Query::Causes { queue: name, .. }
         | Query::CacheEntry { queue: name, .. }
         | Query::Schedule { name }
         | Query::Pipeline { pipeline: name, .. }

@@ -44,8 +44,13 @@ impl Api {
         caller: &RequestContext,
         query: Query,
     ) -> Result<Answer, Error> {
-        if query.page_size().is_some() {
-            let (_permit, timeout) = self.pages.acquire(1, caller.timeout).await?;
+        if query.is_search() || query.page_size().is_some() {
+            let limit = if query.is_search() {
+                &self.searches
+            } else {
+                &self.pages
+            };
+            let (_permit, timeout) = limit.acquire(1, caller.timeout).await?;
             let mut caller = caller.clone();
             caller.timeout = timeout;
             return self.service.query(&caller, query).await;

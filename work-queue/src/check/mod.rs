@@ -8,6 +8,7 @@
 pub(crate) mod cron;
 mod edition;
 mod field;
+mod filter;
 pub(crate) mod image;
 mod job;
 mod level;
@@ -20,19 +21,19 @@ mod settings;
 #[cfg(feature = "server")]
 pub(crate) use field::is_sha256;
 pub(crate) use field::{blob, range, text, within};
+pub(crate) use filter::redrive;
 pub(crate) use job::new_job;
 pub use level::{at_level, depends_on_level, feature_at_level};
 pub(crate) use pipeline::items;
 pub(crate) use resources::resources;
 
 use crate::machine::{
-    Blob, BlobSettings, Command, Handover, LeaseRequest, NewJob, Progress, Query, Redrive, Renewal,
-    Settlement, State, limits,
+    Blob, BlobSettings, Command, Handover, LeaseRequest, NewJob, Progress, Query, Renewal,
+    Settlement, limits,
 };
 use crate::methods::methods;
 use field::{COUNT_MAX, at_most, blobs, bytes, each, optional, positive, truncate, truncate_start};
 use quorate_core::error::Error;
-use quorate_core::types::Name;
 use std::sync::Arc;
 
 /// Maximum size of the jobs or items of one request, in bytes. A larger list does not fit into a log entry.
@@ -66,6 +67,10 @@ macro_rules! check_command {
                 | Command::Tick { .. }
                 | Command::ExpireQueues { .. }
                 | Command::EvictCache { .. }
+                | Command::ShortenHistories { .. }
+                | Command::EvictAged { .. }
+                | Command::HoldDeadLetters { .. }
+                | Command::RedriveListed { .. }
                 | Command::Evict { .. } => bail!(
                     Forbidden,
                     "only the leader proposes this command; settle the lease, cancel the job or close the session"
@@ -150,6 +155,7 @@ pub fn query(query: &Query) -> Result<(), Error> {
             text("worker", worker)?;
             resources("provides", provides)?;
         }
+        Query::FindJobs { filter, .. } => filter::filter(filter)?,
         Query::CacheEntry { key, .. } => edition::cache_key(key)?,
         Query::BlobStore { names } => blob_names(names)?,
         Query::Owners { ids } => at_most("ids", ids.len(), limits::PAGE_MAX as usize)?,
@@ -227,35 +233,6 @@ fn progress(progress: &mut Progress) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks the options of a redrive of this queue.
-pub(crate) fn redrive(queue: &Name, redrive: &Redrive) -> Result<(), Error> {
-    for (field, value) in [("max", redrive.max), ("rate", redrive.rate)] {
-        positive(field, value, i32::MAX as u32)?;
-    }
-    optional("error_contains", redrive.error_contains.as_ref())?;
-    if let Some((key, _)) = &redrive.label {
-        text("label", key)?;
-    }
-    ensure!(
-        redrive.to.as_ref() != Some(queue),
-        InvalidArgument,
-        "to: the jobs are already in queue {queue}; leave the field out to run its dead jobs again, or name another queue"
-    );
-    match (redrive.state.unwrap_or(State::Dead), &redrive.to) {
-        (State::Dead, _) | (State::Ready | State::Delayed, Some(_)) => Ok(()),
-        (state @ (State::Ready | State::Delayed), None) => {
-            bail!(
-                InvalidArgument,
-                "to: the field is missing; name the queue to which the {state} jobs move"
-            )
-        }
-        (state, _) => bail!(
-            InvalidArgument,
-            "state: {state} jobs cannot be redriven; use dead, ready or delayed"
-        ),
-    }
-}
-
 fn blob_names(names: &[Arc<str>]) -> Result<(), Error> {
     at_most("names", names.len(), limits::BLOB_NAMES_MAX)?;
     names.iter().try_for_each(|name| text("names", name))
@@ -280,6 +257,7 @@ mod tests {
     use super::*;
     use crate::machine::{BackoffSettings, BatchId, SessionId, Settings};
     use quorate_core::error::Code;
+    use quorate_core::types::Name;
 
     fn code(mut command: Command) -> Option<Code> {
         self::command(&mut command).err().map(|error| error.code)

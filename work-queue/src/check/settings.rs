@@ -6,7 +6,12 @@ use crate::machine::Settings;
 use crate::machine::limits::{ATTEMPTS_MAX, DELAY_MS_MAX, LIMIT_MAX, RATE_MIN, RETENTION_MS};
 use quorate_core::error::Error;
 
-pub(super) fn settings(settings: &Settings) -> Result<(), Error> {
+/// Also removes a `dead_retention_ms` that counts as unset, so that the settings work at each machine level.
+pub(super) fn settings(settings: &mut Settings) -> Result<(), Error> {
+    settings.dead_retention_ms = settings.own_dead_retention_ms();
+    if let Some(ms) = settings.dead_retention_ms {
+        range("dead_retention_ms", ms, RETENTION_MS)?;
+    }
     let backoff = settings.backoff;
     lease_ms(settings.lease_ms)?;
     range("max_attempts", settings.max_attempts, 1..=ATTEMPTS_MAX)?;

@@ -52,7 +52,7 @@ macro_rules! client {
                     let request = servers.request(pb::$question::try_from(query)?, timeout, None)?;
                     message_of(grpc.$query(request).await)?.try_into()
                 })*
-                Query::Owners { .. } => Err(unexpected_reply()),
+                Query::Owners { .. } | Query::Scan { .. } | Query::Listed { .. } => Err(unexpected_reply()),
             }
         }
     };

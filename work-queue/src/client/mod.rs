@@ -9,7 +9,9 @@ mod call;
 mod enqueue;
 
 use crate::check;
-use crate::machine::{Answer, Command, LeaseRequest, Query, Renewal, Renewed, Reply, limits};
+use crate::machine::{
+    Answer, Command, JobId, LeaseRequest, Query, Renewal, Renewed, Reply, limits,
+};
 use crate::service::{
     ClusterInfo, QueueService, RequestContext, is_idempotent, is_numbered, numbered,
 };
@@ -120,6 +122,28 @@ impl Client {
         Ok(())
     }
 
+    /// Fails unless the server and its cluster know the members of machine level 4. One of an earlier version would ignore them,
+    /// and so redrive more jobs than were selected.
+    async fn check_outage_level(
+        &self,
+        caller: &RequestContext,
+        queue: &Name,
+        feature: &str,
+    ) -> Result<(), Error> {
+        let probe = Query::Causes {
+            queue: queue.clone(),
+            // No job follows this one.
+            after: Some(JobId(u64::MAX - 1)),
+        };
+        match self.query(caller, probe).await {
+            Err(error) if matches!(error.code, Code::Unimplemented | Code::LevelNotActive) => {
+                check::feature_at_level(feature, limits::OUTAGE_LEVEL, 0)
+            }
+            Err(error) if error.code != Code::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     async fn send(
         &self,
         command: &Command,
@@ -176,6 +200,11 @@ impl QueueService for Client {
             && !self.has_temporary.load(Ordering::Relaxed)
         {
             Box::pin(self.check_temporary(caller, request)).await?;
+        }
+        if let Command::Redrive { queue, .. } | Command::Configure { queue, .. } = &command
+            && let Some((limits::OUTAGE_LEVEL, feature)) = command.needed_level()
+        {
+            Box::pin(self.check_outage_level(caller, queue, feature)).await?;
         }
         if caller.key.is_some() || !is_numbered(&command) {
             let key = caller.key.clone();

@@ -7,11 +7,11 @@
 use super::limit::BucketKey;
 use super::rows::QueueId;
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::{LeaseId, RunId, State};
+use super::types::{JobId, LeaseId, RunId, State};
 use quorate_core::types::LogTime;
 use std::sync::Arc;
 
-/// An object that must be updated at a certain log time: a token bucket, a worker, a run, a lease, or the slow attempts of a queue,
+/// An object that must be updated at a certain log time: a token bucket, a worker, a run, a lease, a job, or the slow attempts of a queue,
 /// which may get speculative copies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Alarm {
@@ -22,6 +22,8 @@ pub(super) enum Alarm {
     Run(RunId),
     /// An attempt reaches its time limit.
     Timeout(LeaseId),
+    /// The isolation of a job ends.
+    Isolation(JobId),
 }
 
 impl QueueStateMachine {
@@ -53,6 +55,7 @@ impl QueueStateMachine {
                 Some((_, Alarm::Stragglers(queue))) => self.mark_stragglers(ctx, queue),
                 Some((_, Alarm::Run(run))) => self.expire_run(run),
                 Some((_, Alarm::Timeout(lease))) => self.time_out(ctx, lease),
+                Some((_, Alarm::Isolation(job))) => self.end_isolation(ctx, job),
                 None => break,
             }
         }
@@ -85,7 +88,7 @@ impl QueueStateMachine {
                 .map_or(next, |(_, id)| id);
             let (now, job) = (ctx.time, self.job(id));
             if !job.is_waiting() {
-                self.remove(ctx, id);
+                self.end_retention(ctx, id);
             } else if self.has_pending_cancel(job) {
                 self.cancel(ctx, id);
             } else if !self.expire_if_overdue(ctx, id) {

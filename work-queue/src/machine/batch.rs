@@ -133,7 +133,7 @@ impl QueueStateMachine {
             false => "wait for its workers",
         };
         ensure!(
-            self.index(queue).held_bytes + bytes <= max,
+            self.counted(queue).1 + bytes <= max,
             OverQuota,
             "queue {name} has no space for the join job, because its limit is {max} bytes; raise max_bytes, or {advice}"
         );
@@ -440,7 +440,7 @@ impl QueueStateMachine {
             self.add(ctx, id, again);
         }
         adjust(&mut self.index_mut(queue).users, 1, false);
-        let retention = self.queue(queue).settings.retention_ms;
+        let retention = self.queue(queue).settings.retention();
         let (retention_ms, resolution) = match state {
             BatchState::Completed => (retention.completed, Resolution::Completed),
             BatchState::Dead => (retention.dead, Resolution::Abandoned),

@@ -13,6 +13,7 @@ use super::temporary;
 use super::types::{Event, NewJob, Reply, Settings};
 use quorate_core::error::{Code, Error};
 use quorate_core::types::Name;
+use std::sync::Arc;
 
 /// Retry hint for a purge while another one is in progress.
 const PURGE_RETRY_AFTER_MS: u64 = 100;
@@ -32,6 +33,8 @@ impl QueueStateMachine {
         }
         let id = self.queue_or_new(name)?;
         let old = std::mem::replace(&mut self.queue_mut(id).settings, settings);
+        self.count_dead_letter_queue(old.dead_letter.clone(), false);
+        self.count_dead_letter_queue(self.queue(id).settings.dead_letter.clone(), true);
         if old.speculation != self.queue(id).settings.speculation {
             self.reset_stragglers(id);
         }
@@ -56,10 +59,22 @@ impl QueueStateMachine {
         }
         queue.paused = paused;
         queue.draining &= paused;
+        queue.moved_to.take_if(|_| !paused);
         if self.index(id).counts.unfinished() > 0 {
             self.emit_ready(ctx, id);
         }
         Ok(Reply::Done)
+    }
+
+    pub(super) fn mark_moved(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        name: &Name,
+        to: Arc<str>,
+    ) -> Result<Reply, Error> {
+        let id = self.queue_id(name)?;
+        self.queue_mut(id).moved_to = Some(to);
+        self.pause(ctx, name, true)
     }
 
     pub(super) fn drain(&mut self, _: &Ctx<'_>, name: &Name) -> Result<Reply, Error> {
@@ -118,6 +133,7 @@ impl QueueStateMachine {
     pub(super) fn begin_deletion(&mut self, ctx: &mut Ctx<'_>, id: QueueId) {
         let name = self.queue(id).name.clone();
         self.names.remove(&name);
+        self.count_dead_letter_queue(self.queue(id).settings.dead_letter.clone(), false);
         if self.temporaries.remove(&temporary::entry(&name, id)) {
             ctx.events.push(Event::Temporary(id.0));
         }

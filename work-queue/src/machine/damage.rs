@@ -130,6 +130,8 @@ pub(super) fn mark_lost(answer: &mut Answer, is_lost: &[bool]) -> Result<(), Err
             let mut children = children.iter().filter(|it| it.result.is_some());
             children.find(|_| is_next_lost()).map(|it| it.job)
         }
+        // A lost payload is empty, and contains no text.
+        Answer::Scanned(..) => None,
         // The job runs again, and replaces the entry.
         Answer::CacheEntry(found) => {
             found.entry = None;

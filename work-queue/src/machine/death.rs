@@ -1,13 +1,21 @@
-//! The reason why a job is dead. The text is generated when it is queried and never stored, so versions may word it differently.
+//! The reason why a job is dead or has failed. The text is generated when it is queried and never stored, so versions may word it
+//! differently.
 
 use super::damage::NOT_DELIVERED;
 use super::rows::Job;
 use super::types::{AttemptOutcome, DependencyId, Origin, State};
 use quorate_core::text::count;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The error of a stalled attempt.
 pub(crate) const STALLED: &str = "no progress within the stall_ms of the queue";
+
+/// The error of a lost lease.
+const LOST: &str = "lost its worker";
+
+/// The error of a failed attempt whose worker has reported none.
+const UNEXPLAINED: &str = "failed without an error text";
 
 /// The reason why a job is dead. The number in a variant is the count of failures, lost leases or releases that has reached its
 /// limit.
@@ -36,7 +44,7 @@ impl Death {
             }
             Self::Failed(times) => ("failed", times, error),
             Self::Stalled(times) => ("failed", times, STALLED),
-            Self::Lost(times) => ("lost its worker", times, error),
+            Self::Lost(times) => (LOST, times, error),
             Self::Released(times) => ("returned to the queue", times, error),
         };
         let times = count(times, "time");
@@ -47,7 +55,39 @@ impl Death {
     }
 }
 
+/// How the attempt has ended that determined the state of a job.
+pub(super) struct LastEnd<'a> {
+    pub(super) outcome: AttemptOutcome,
+    /// Whether its worker has reported that no attempt can succeed.
+    pub(super) is_permanent: bool,
+    /// The error that its worker has reported.
+    error: Option<&'a Arc<str>>,
+}
+
 impl Job {
+    /// Returns how the last attempt has ended, also if the job was shortened. Returns `None` while it runs.
+    pub(super) fn last_end(&self) -> Option<LastEnd<'_>> {
+        let execution = self.execution.as_ref()?;
+        if let Some(attempt) = execution.decisive() {
+            let failure = attempt.failure.as_deref();
+            return Some(LastEnd {
+                outcome: attempt.ended?.1,
+                is_permanent: failure.is_some_and(|failure| !failure.retry),
+                error: failure.map(|failure| &failure.error),
+            });
+        }
+        let summary = execution.summary.as_ref()?;
+        let is_reported = matches!(
+            summary.outcome,
+            AttemptOutcome::Failed | AttemptOutcome::Released
+        );
+        Some(LastEnd {
+            outcome: summary.outcome,
+            is_permanent: summary.is_permanent,
+            error: is_reported.then_some(&summary.error),
+        })
+    }
+
     /// Returns the cause if the job is dead.
     pub(super) fn death(&self) -> Option<Death> {
         if self.state != State::Dead {
@@ -57,9 +97,9 @@ impl Job {
             let failed = self.links().and_then(|links| links.failed);
             return Some(failed.map_or(Death::Deadline, Death::Dependency));
         };
-        let last = execution.decisive()?;
-        Some(match last.ended?.1 {
-            _ if last.failure.as_ref().is_some_and(|failure| !failure.retry) => Death::Permanent,
+        let last = self.last_end()?;
+        Some(match last.outcome {
+            _ if last.is_permanent => Death::Permanent,
             AttemptOutcome::Stalled => Death::Stalled(execution.failures),
             AttemptOutcome::Lost => Death::Lost(execution.losses),
             AttemptOutcome::Released | AttemptOutcome::Unclaimed => {
@@ -71,9 +111,23 @@ impl Job {
 
     /// Returns the reason why the job is dead, or an empty text.
     pub(super) fn dead_reason(&self) -> String {
-        let failure = || self.decisive_attempt()?.failure.as_ref();
-        let describe = |death: Death| death.describe(failure().map_or("", |it| &it.error));
+        let error = || self.last_end()?.error;
+        let describe = |death: Death| death.describe(error().map_or("", |error| error));
         self.death().map(describe).unwrap_or_default()
+    }
+
+    /// Returns why the job has failed last, without a count of its attempts. A completed job has no error.
+    pub(super) fn error(&self) -> Option<Arc<str>> {
+        let reported = || self.own_error().filter(|error| !error.is_empty()).cloned();
+        match self.last_end().map(|last| last.outcome) {
+            _ if self.state == State::Completed => None,
+            Some(AttemptOutcome::Lost) => Some(LOST.into()),
+            Some(AttemptOutcome::Stalled) => Some(STALLED.into()),
+            Some(AttemptOutcome::Failed) => Some(reported().unwrap_or_else(|| UNEXPLAINED.into())),
+            _ => reported()
+                .or_else(|| Some(self.death()?.describe("").into()))
+                .or_else(|| Some(self.origin()?.error).filter(|error| !error.is_empty())),
+        }
     }
 
     /// Returns the origin of a job that has moved, as queries show it.

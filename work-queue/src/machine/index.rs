@@ -13,6 +13,7 @@
 
 use super::dependency::Resolution;
 use super::lanes::Lanes;
+use super::memory::Footprint;
 use super::planted::{self, Bug};
 use super::rows::{Grant, Job, JobFlags, count_mut};
 use super::types::{Counts, JobId, NewJob, Retention, State};
@@ -94,6 +95,12 @@ pub(super) struct IndexedFields {
     copyable: Option<LogTime>,
     /// See [`Job::unmet`].
     pub(super) unmet: u64,
+    pub(super) footprint: Footprint,
+    /// When the last attempt has ended, if the job can be shortened.
+    history_end: Option<LogTime>,
+    is_aged: bool,
+    /// See [`Job::isolated_until`].
+    pub(super) isolated_until: Option<LogTime>,
 }
 
 impl IndexedFields {
@@ -101,17 +108,24 @@ impl IndexedFields {
         let retired = job.flags.has(JobFlags::RETIRED);
         let (bytes, stored) = (job.bytes(), job.stored_bytes());
         let has_moved = job.moved_to().is_some();
+        let memory = bytes - stored + job.overhead();
+        let evictable = retired && (job.state != State::Dead || has_moved) && job.batch().is_none();
+        let footprint = Footprint::of(job, memory, evictable);
+        let last = job
+            .stored_attempts()
+            .last()
+            .filter(|_| footprint.history > 0);
         Self {
             id,
             state: job.state,
             priority: job.priority,
             at: job.at,
             bytes,
-            memory: bytes - stored + job.overhead(),
+            memory,
             stored,
             retired,
             skipped: job.flags.has(JobFlags::SKIPPED),
-            evictable: retired && (job.state != State::Dead || has_moved) && job.batch().is_none(),
+            evictable,
             deadline: job.deadline(),
             has_begun: job.execution.is_some(),
             has_moved,
@@ -119,6 +133,10 @@ impl IndexedFields {
             live_leases: job.grants().map(|grant| u32::from(occupies(grant))).sum(),
             copyable: job.copyable(),
             unmet: job.unmet(),
+            footprint,
+            history_end: last.and_then(|attempt| Some(attempt.ended?.0)),
+            is_aged: job.flags.has(JobFlags::AGED),
+            isolated_until: job.isolated_until(),
         }
     }
 
@@ -151,7 +169,9 @@ impl IndexedFields {
         let flags = u64::from(self.live_leases) << 62
             | u64::from(self.retired)
             | u64::from(self.skipped) << 1
-            | u64::from(self.has_moved) << 2;
+            | u64::from(self.has_moved) << 2
+            | u64::from(self.is_aged) << 3
+            | u64::from(self.isolated_until.is_some()) << 4;
         // This runs twice for each change of a job, so the small numbers share their words with others.
         let words = [
             self.at.0 ^ state.rotate_right(8),
@@ -180,6 +200,16 @@ pub(super) struct QueueIndex {
     retired: [Timeline; 3],
     /// For each final state, the retired jobs that are evicted if too many are stored, in the same order.
     evictable: [Timeline; 3],
+    /// The aged jobs (see `aged`) in the same order. They are not in `retired`.
+    pub(super) aged: Timeline,
+    /// Their size.
+    pub(super) aged_bytes: u64,
+    /// The jobs that can be shortened, by the end of their last attempt.
+    pub(super) histories: Timeline,
+    /// The size of their histories.
+    pub(super) history_bytes: u64,
+    /// The number of ready jobs that are isolated.
+    pub(super) isolated_ready: u64,
     pub(super) counts: Counts,
     /// The number of live leases.
     pub(super) live_leases: u64,
@@ -242,6 +272,13 @@ impl QueueIndex {
         if let Some(started) = fields.copyable {
             toggle(&mut self.copyable, (started, fields.id), add);
         }
+        if let Some(ended) = fields.history_end {
+            toggle(&mut self.histories, (ended, fields.id), add);
+            adjust(&mut self.history_bytes, fields.footprint.history, add);
+        }
+        if fields.isolated_until.is_some() && fields.state == State::Ready {
+            adjust(&mut self.isolated_ready, 1, add);
+        }
         if fields.evictable {
             adjust(&mut self.evictable_bytes, fields.bytes, add);
         } else {
@@ -265,6 +302,9 @@ impl QueueIndex {
             &mut self.delayed
         } else if fields.evictable {
             &mut self.evictable[final_index()]
+        } else if fields.is_aged {
+            adjust(&mut self.aged_bytes, fields.bytes, add);
+            &mut self.aged
         } else if fields.retired {
             &mut self.retired[final_index()]
         } else {
@@ -314,6 +354,7 @@ impl QueueIndex {
         let finals = c.completed + c.dead + c.cancelled;
         finals
             - self.retired.iter().map(Timeline::len).sum::<usize>() as u64
+            - self.aged.len() as u64
             - self.evictable_jobs()
     }
 
@@ -330,6 +371,12 @@ impl QueueIndex {
     /// Returns the number of dead jobs that count towards `max_jobs`, because they have not moved.
     pub(super) fn held_dead(&self) -> u64 {
         self.counts.dead - self.evictable[1].len() as u64
+    }
+
+    /// Returns the oldest aged job, and the oldest other dead job that is retired and has not moved.
+    pub(super) fn oldest_held_dead(&self) -> impl Iterator<Item = JobId> {
+        let oldest = self.aged.first().into_iter().chain(self.retired[1].first());
+        oldest.map(|(_, id)| *id)
     }
 
     /// Returns a job in `evictable` whose retention has ended but that was not removed yet.

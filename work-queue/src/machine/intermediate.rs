@@ -30,7 +30,7 @@ impl Job {
         if let Some(options) = &mut self.options {
             files = std::mem::take(&mut Arc::make_mut(options).new_job.inputs);
         }
-        if let Some(execution) = &mut self.execution {
+        if let Some(execution) = self.execution.as_mut().map(Arc::make_mut) {
             if let Some(done) = execution.outcome.as_mut().map(Arc::make_mut) {
                 done.is_freed = true;
                 files.extend(std::mem::take(&mut done.outputs));

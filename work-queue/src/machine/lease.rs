@@ -141,7 +141,7 @@ impl QueueStateMachine {
         self.tally.of(queue).leased(waited_ms);
         let mut forgotten = None;
         self.change(ctx, id, |job| {
-            let execution = job.execution.get_or_insert_default();
+            let execution = Arc::make_mut(job.execution.get_or_insert_default());
             execution.attempt_count = execution.attempt_count.saturating_add(1);
             if is_copy {
                 assert_eq!(

@@ -27,7 +27,7 @@ impl Job {
     pub(super) fn store_values(&mut self, values: &mut Values) {
         let mut store = |value: &mut Value| *value = values.store(std::mem::take(value));
         store(&mut self.payload);
-        let Some(execution) = &mut self.execution else {
+        let Some(execution) = self.execution.as_mut().map(Arc::make_mut) else {
             return;
         };
         execution.checkpoint.iter_mut().for_each(&mut store);

@@ -16,6 +16,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod advance;
+mod aged;
 mod backoff;
 mod batch;
 mod blobs;
@@ -23,19 +24,23 @@ mod broadcast;
 mod cache;
 pub(crate) mod calendar;
 mod cancel;
+mod cause;
 mod check;
 mod clean;
 mod control;
 mod damage;
+mod dead_letters;
 mod death;
 mod dedupe;
 mod dependency;
+mod earlier_levels;
 mod enqueue;
 mod evict;
 mod handover;
 mod history;
 mod index;
 mod intermediate;
+mod isolation;
 mod item;
 mod join;
 mod keys;
@@ -43,6 +48,7 @@ mod lanes;
 mod leader_state;
 mod lease;
 mod limit;
+mod memory;
 mod migration;
 #[cfg(feature = "next-level")]
 mod next_level;
@@ -64,8 +70,10 @@ mod rows;
 mod run;
 mod run_view;
 mod schedule;
+mod search;
 mod session;
 mod settle;
+mod shorten;
 mod snapshot;
 mod speculation;
 mod stage;
@@ -93,6 +101,7 @@ use crate::methods::methods;
 use quorate_core::codec::CodecError;
 use quorate_core::error::Error;
 use quorate_core::machine::{ApplyContext, Growth, StateMachine, WaitKey};
+use quorate_core::pressure::{Pressure, Shortage};
 use quorate_core::types::{LogTime, Name};
 use quorate_core::value::slice::Mode;
 use quorate_core::value::{Field, Lack, Ranges, Slice, Values};
@@ -109,7 +118,7 @@ impl StateMachine for QueueStateMachine {
     type LeaderState = QueueLeaderState;
 
     const NAME: &'static str = "work-queue";
-    const LEVEL: u16 = 3;
+    const LEVEL: u16 = 4;
     const VALUES_LEVEL: Option<u16> = Some(limits::DISK_LEVEL);
 
     fn command_level(command: &Command) -> u16 {
@@ -123,6 +132,7 @@ impl StateMachine for QueueStateMachine {
         match query {
             Query::CacheEntry { .. } => limits::CACHE_LEVEL,
             Query::WaitForWork { .. } => limits::TEMPORARY_LEVEL,
+            _ if query.is_search() => limits::OUTAGE_LEVEL,
             _ => 1,
         }
     }
@@ -154,7 +164,28 @@ impl StateMachine for QueueStateMachine {
         } else {
             0
         };
-        self.memory + self.windows.memory + self.folders.memory() + rows as u64 + table
+        let others = self.summaries.memory + self.windows.memory + self.folders.memory();
+        self.memory + others + rows as u64 + table
+    }
+
+    fn transient_bytes(&self) -> u64 {
+        self.footprint.transient
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        self.footprint.reserved
+    }
+
+    fn advances_work(&self, command: &Command) -> bool {
+        self.adds_only_transient_data(command)
+    }
+
+    fn set_shortage(&mut self, shortage: Option<Shortage>) {
+        self.shortage = shortage;
+    }
+
+    fn relieve(&self, time: LogTime, level: u16, pressure: Pressure) -> Option<Command> {
+        self.next_relief(time, level, pressure)
     }
 
     fn strip_new_work(command: &mut Command) {
@@ -211,16 +242,16 @@ impl StateMachine for QueueStateMachine {
         &self,
         leader: &QueueLeaderState,
         now: LogTime,
-        _level: u16,
+        level: u16,
         query: Query,
     ) -> Result<Answer, Error> {
-        let answer = self.answer(leader, now, query);
+        let mut answer = self.answer(leader, now, query)?;
+        if level < limits::OUTAGE_LEVEL {
+            earlier_levels::downgrade(&mut answer);
+        }
         #[cfg(feature = "next-level")]
-        let answer = answer.map(|mut answer| {
-            next_level::complete(&mut answer, _level);
-            answer
-        });
-        answer
+        next_level::complete(&mut answer, level);
+        Ok(answer)
     }
 
     fn wait_key(&self, command: &Command) -> Option<WaitKey> {
@@ -239,7 +270,11 @@ impl StateMachine for QueueStateMachine {
         if self.next_job(queue, &requester).is_some() {
             return None;
         }
-        let class = requester.wait_class(self.queue(queue).settings.speculation.is_some());
+        let class = if self.load(worker, queue) == isolation::Load::Idle {
+            requester.wait_class(self.queue(queue).settings.speculation.is_some())
+        } else {
+            requester::worker_class(worker)
+        };
         Some(WaitKey { object, class })
     }
 
@@ -393,6 +428,12 @@ macro_rules! execute {
                     Command::Evict { queue, max } => Ok(self.evict_jobs(ctx, &queue, max)),
                     Command::ExpireQueues { queues } => Ok(self.expire_queues(ctx, &queues)),
                     Command::EvictCache { max } => Ok(self.evict_cache(max)),
+                    Command::ShortenHistories { jobs } => Ok(self.shorten_histories(ctx, &jobs)),
+                    Command::EvictAged { queue, max } => Ok(self.evict_aged(ctx, &queue, max)),
+                    Command::HoldDeadLetters { hold } => Ok(self.hold_dead_letters(hold)),
+                    Command::RedriveListed { queue, redrive, after, jobs, next } => {
+                        self.redrive_listed(ctx, &queue, &redrive, (after, jobs, next))
+                    }
                     Command::Tick { name, version, due, next } => Ok(self.tick(ctx, name, version, due, next)),
                     #[cfg(feature = "next-level")]
                     Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),

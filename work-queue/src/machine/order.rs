@@ -32,11 +32,12 @@ impl QueueStateMachine {
         if is_paused || !is_open || !requester.may_start() {
             return None;
         }
-        match self.next_ready(queue, requester) {
+        let next = match self.next_ready(queue, requester) {
             Some(id) if requester.health.is_good() => Some(id),
             Some(id) => (!self.must_leave_to_others(self.job(id), requester)).then_some(id),
             None => self.next_straggler(queue, requester),
-        }
+        };
+        next.filter(|id| self.may_add(self.load(requester.name, queue), *id))
     }
 
     fn next_ready(&self, queue: QueueId, requester: &Requester<'_>) -> Option<JobId> {

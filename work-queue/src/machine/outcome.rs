@@ -61,6 +61,11 @@ impl CompletionRow {
         })
     }
 
+    /// Whether the job has produced nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        !self.is_freed && self.matches(&Completion::default())
+    }
+
     /// Whether the row was made from this completion.
     pub(super) fn matches(&self, done: &Completion) -> bool {
         let Completion {

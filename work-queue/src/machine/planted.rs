@@ -1,6 +1,6 @@
 //! Planted bugs, which the simulator and the model tests must detect. See [`quorate_core::planted`].
 //!
-//! P1 to P27 refer to the table of promises in docs/promises.md.
+//! P1 to P32 refer to the table of promises in docs/promises.md.
 
 pub(super) use quorate_core::planted::is_active;
 
@@ -121,5 +121,9 @@ quorate_core::planted_bugs! {
         TimeoutIgnored,
         /// P4: a job is ready again at its time limit, although the holder may still trust its lease.
         TimeoutEndsLease,
+        /// P11: the attempts of failed jobs fill the memory, and no job is leased again.
+        HistoriesKept,
+        /// P32: a job that crashes its worker takes the other jobs of that worker with it.
+        LastAttemptShared,
     }
 }

@@ -2,19 +2,17 @@
 
 use super::leader_state::QueueLeaderState;
 use super::rows::{Batch, ExecutionState, Job, QueueId};
+use super::search::SCAN_MAX;
 use super::store::QueueStateMachine;
 use super::types::{
     Answer, BatchId, BatchState, BatchView, ChildView, JobId, JobView, NewJob, ObjectId, Query,
-    QueueView, State, limits,
+    QueueView, Settings, State, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
 use quorate_core::value::Values;
 use std::ops::Bound;
 use std::sync::Arc;
-
-/// Maximum number of jobs that a query with a filter examines. This takes a few milliseconds.
-const SCAN_MAX: usize = 5_000;
 
 /// Maximum number of jobs ahead of a ready job that a query counts to report its position. The second limit applies to each job
 /// of a list.
@@ -98,6 +96,27 @@ impl QueueStateMachine {
                 let view = |id, job: &Job| self.job_view(leader, id, job, now, AHEAD_IN_LIST_MAX);
                 self.jobs_page(id, state, label.as_ref(), after, limit, view)
             }
+            Query::FindJobs { .. } => bail!(
+                Internal,
+                "only a node can search payloads; send the query to one"
+            ),
+            Query::Scan {
+                queue,
+                filter,
+                only_failed,
+                after,
+            } => self.scan(self.queue_id(&queue)?, &filter, only_failed, after),
+            Query::Listed { queue, jobs } => {
+                let queue = self.queue_id(&queue)?;
+                let rows = jobs.into_iter().filter_map(|id| {
+                    let job = self.jobs.get(&id).filter(|job| job.queue == queue)?;
+                    Some(((id, job), view_bytes(job)))
+                });
+                let view = |(id, job)| self.job_view(leader, id, job, now, AHEAD_IN_LIST_MAX);
+                let (views, last) = page(rows, limits::PAGE_MAX, view, |view| view.id);
+                Answer::Jobs(views, last)
+            }
+            Query::Causes { queue, after } => self.causes(self.queue_id(&queue)?, after, now),
             Query::Batch { batch } | Query::WaitBatch { batch, .. } => {
                 Answer::Batch(Box::new(self.batch_view(batch, self.batch(batch)?, now)))
             }
@@ -201,8 +220,7 @@ impl QueueStateMachine {
             }
             let job = self.job(*id);
             if label.is_none_or(|label| job.has_label(label)) {
-                // The overhead counts too, because the view has a text for each dependency and can be much larger than the job.
-                bytes += usize::try_from(job.bytes() + job.overhead()).unwrap_or(usize::MAX);
+                bytes += usize::try_from(view_bytes(job)).unwrap_or(usize::MAX);
                 page.push(view(*id, job));
             }
         }
@@ -242,9 +260,16 @@ impl QueueStateMachine {
     fn queue_view(&self, id: QueueId, now: LogTime) -> QueueView {
         let (row, index) = (self.queue(id), self.index(id));
         let oldest = index.ready_heads().map(|id| self.job(id).enqueued).min();
+        let default_ms = row
+            .settings
+            .ages_dead_jobs()
+            .then_some(limits::DEAD_RETENTION_MS);
         QueueView {
             name: row.name.clone(),
-            settings: row.settings.clone(),
+            settings: Settings {
+                dead_retention_ms: row.settings.own_dead_retention_ms().or(default_ms),
+                ..row.settings.clone()
+            },
             paused: row.paused,
             counts: index.counts,
             bytes: index.held_bytes,
@@ -253,6 +278,9 @@ impl QueueStateMachine {
             draining: row.draining,
             held_dead: index.held_dead(),
             temporary_ms: row.temporary.map(|it| it.idle_ms),
+            dead_removed_at: self.dead_removal_time(id),
+            is_dead_letter_queue: self.is_dead_letter_queue(id),
+            moved_to: row.moved_to.clone(),
         }
     }
 
@@ -300,8 +328,18 @@ impl QueueStateMachine {
             moved_to: job.moved_to(),
             stage: self.stage_info(job),
             lost_values: Vec::new(),
+            last_error: job.error().unwrap_or_default(),
+            attempt_count: execution.attempt_count,
+            removed_at: self.removal_time(job),
         }
     }
+}
+
+/// Returns the approximate size of the view of a job. The overhead counts too, because the view has a text for each dependency. The
+/// view also repeats the last error twice.
+fn view_bytes(job: &Job) -> u64 {
+    let error_bytes = job.last_error().map_or(0, |error| error.len());
+    job.bytes() + job.overhead() + 2 * error_bytes as u64
 }
 
 fn finished(job: &Job, execution: &ExecutionState) -> Option<LogTime> {

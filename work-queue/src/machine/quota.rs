@@ -27,6 +27,8 @@ pub(super) struct Quota<'a> {
     settings: &'a Settings,
     max_bytes: u64,
     index: &'a QueueIndex,
+    /// The number and the size of the jobs that count.
+    counted: (u64, u64),
     is_draining: bool,
 }
 
@@ -38,6 +40,7 @@ impl QueueStateMachine {
             settings: &row.settings,
             max_bytes: row.settings.max_bytes,
             index: self.index(queue),
+            counted: self.counted(queue),
             is_draining: row.draining,
         }
     }
@@ -50,6 +53,7 @@ impl QueueStateMachine {
             settings: self.default_settings(),
             max_bytes: self.default_settings().max_bytes,
             index: &EMPTY,
+            counted: (0, 0),
             is_draining: false,
         }
     }
@@ -104,6 +108,7 @@ impl Quota<'_> {
     /// Fails if the queue has no room for this number of jobs and bytes.
     pub(super) fn check_totals(&self, new_jobs: u64, new_bytes: u64) -> Result<(), Error> {
         let (name, settings, index) = (self.name, self.settings, self.index);
+        let (counted_jobs, counted_bytes) = self.counted;
         let raise_bytes = match self.max_bytes == settings.max_bytes {
             true => "raise max_bytes",
             false => "set a higher max_bytes for the queue",
@@ -112,14 +117,14 @@ impl Quota<'_> {
             (
                 "jobs",
                 new_jobs,
-                index.held_jobs,
+                counted_jobs,
                 settings.max_jobs,
                 "raise max_jobs",
             ),
             (
                 "bytes",
                 new_bytes,
-                index.held_bytes,
+                counted_bytes,
                 self.max_bytes,
                 raise_bytes,
             ),

@@ -38,8 +38,9 @@ impl QueueStateMachine {
         if queues.iter().any(|it| self.has_work(it, worker, provides)) {
             return Vec::new();
         }
-        let resources = (!provides.is_empty()).then(|| worker_class(worker));
-        queues.iter().map(key_of_queue).chain(resources).collect()
+        // The key of the worker is signaled when its resources become free, or when an isolated job no longer holds it back.
+        let keys = queues.iter().map(key_of_queue);
+        keys.chain([worker_class(worker)]).collect()
     }
 
     /// As in a request for work, an open session determines the worker.

@@ -64,7 +64,9 @@ impl QueueStateMachine {
             if job.links().is_some() {
                 job.links_mut().failed = None;
             }
-            if let Some(execution) = &mut job.execution {
+            job.flags.set(JobFlags::ISOLATED, false);
+            if job.execution.is_some() {
+                let execution = job.execution_mut();
                 execution.failures = 0;
                 execution.losses = 0;
                 execution.releases = 0;

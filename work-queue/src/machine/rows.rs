@@ -11,6 +11,7 @@ use super::keys::Keys;
 use super::outcome::{CompletionRow, FailureRow};
 use super::pipeline::StageLink;
 use super::planted::{self, Bug};
+use super::shorten::Summary;
 use super::speculation::Stragglers;
 use super::temporary::Temporary;
 use super::types::{
@@ -31,12 +32,12 @@ pub(super) const BATCH_MEMORY: usize = 512;
 const JOB_MEMORY: usize = 256;
 /// The same for a job with a stored payload, without its place in the table: when it is ready, and when it has a timer too.
 const READY_JOB_MEMORY: usize = 24;
-const TIMED_JOB_MEMORY: usize = 80;
+const TIMED_JOB_MEMORY: usize = 48;
 const OPTIONS_MEMORY: usize = 384;
 const LINKS_MEMORY: usize = 192;
 const SHARING_MEMORY: usize = 896;
-const EXECUTION_MEMORY: usize = 256;
-const ATTEMPT_MEMORY: usize = 256;
+pub(super) const EXECUTION_MEMORY: usize = 272;
+const ATTEMPT_MEMORY: usize = 272;
 
 /// The approximate memory of a label, a dependency or a reference to a file, in addition to its texts.
 pub(super) const PAIR_MEMORY: usize = 128;
@@ -68,6 +69,8 @@ pub(super) struct Queue {
     pub(super) stragglers: Stragglers,
     /// Present from the creation of the queue on, or never.
     pub(super) temporary: Option<Temporary>,
+    /// The cluster to which the queue has moved. Set only while it is paused.
+    pub(super) moved_to: Option<Arc<str>>,
     /// The number of its workers that are on probation or suspect (see `quarantine`). A restore counts them again.
     #[serde(skip)]
     pub(super) restricted_workers: u64,
@@ -107,8 +110,8 @@ pub(super) struct Job {
     pub(super) at: LogTime,
     /// The options that few jobs have. Jobs with equal options can share one allocation.
     pub(super) options: Option<Arc<JobOptions>>,
-    /// Present from its first lease on.
-    pub(super) execution: Option<Box<ExecutionState>>,
+    /// Present from its first lease on. Shortened jobs can share one allocation.
+    pub(super) execution: Option<Arc<ExecutionState>>,
     pub(super) queue: QueueId,
     pub(super) state: State,
     pub(super) priority: u8,
@@ -134,6 +137,10 @@ impl JobFlags {
     pub(super) const KEY_FREED: u8 = 16;
     /// The job was retried after its deadline, which no longer applies.
     pub(super) const DEADLINE_WAIVED: u8 = 32;
+    /// The job has been dead for more than a day, see `aged`.
+    pub(super) const AGED: u8 = 64;
+    /// The job shares its worker with no other job, see `isolation`.
+    pub(super) const ISOLATED: u8 = 128;
 
     pub(super) fn has(self, flag: u8) -> bool {
         self.0 & flag != 0
@@ -196,6 +203,8 @@ pub(super) struct ExecutionState {
     pub(super) copy: Option<Box<Grant>>,
     /// The number of the attempt that was a speculative copy, or 0. A job gets at most one copy.
     pub(super) copy_attempt: u32,
+    /// What remains of the attempts that `shorten` has removed.
+    pub(super) summary: Option<Arc<Summary>>,
 }
 
 impl ExecutionState {
@@ -349,11 +358,18 @@ impl Job {
             .is_some_and(|options| options.new_job.labels.contains(label))
     }
 
+    /// Returns the last error that a worker has reported in this queue.
+    pub(super) fn own_error(&self) -> Option<&Arc<str>> {
+        let mut attempts = self.stored_attempts().iter().rev();
+        let stored = attempts.find_map(|attempt| Some(&attempt.failure.as_ref()?.error));
+        let summary = || Some(&self.execution.as_ref()?.summary.as_ref()?.error);
+        stored.or_else(|| summary().filter(|error| !error.is_empty()))
+    }
+
     /// Returns the last error that a worker has reported, in this queue or before the job moved.
     pub(super) fn last_error(&self) -> Option<&Arc<str>> {
-        let mut attempts = self.stored_attempts().iter().rev();
-        let own = attempts.find_map(|attempt| Some(&attempt.failure.as_ref()?.error));
-        own.or_else(|| Some(&self.links()?.origin.as_ref()?.error))
+        self.own_error()
+            .or_else(|| Some(&self.links()?.origin.as_ref()?.error))
     }
 
     /// Returns the dedupe key, unless it was freed. Keys with a time window are not returned, because `dedupe` stores them.
@@ -436,9 +452,9 @@ impl Job {
             .any(|grant| grant.revoking == Some(RevokeCause::Cancelled))
     }
 
-    /// Returns the execution state of a job that has a live lease.
+    /// Returns the execution state of a job that was leased.
     pub(super) fn execution_mut(&mut self) -> &mut ExecutionState {
-        let execution = self.execution.as_deref_mut();
+        let execution = self.execution.as_mut().map(Arc::make_mut);
         execution.expect("a leased job has an execution state")
     }
 
@@ -571,7 +587,31 @@ impl ExecutionState {
             .chain(failures.map(|it| &it.log_tail))
     }
 
+    /// Returns the memory and the disk space that the state no longer needs when its job is shortened, in bytes.
+    pub(super) fn history_bytes(&self) -> (u64, u64) {
+        if self.recent_attempts.is_empty() {
+            return (0, 0);
+        }
+        let mut memory = if self.has_no_own_data() {
+            EXECUTION_MEMORY
+        } else {
+            0
+        };
+        let mut stored = 0;
+        for attempt in &self.recent_attempts {
+            memory += ATTEMPT_MEMORY + attempt.worker.len();
+            if let Some(failure) = &attempt.failure {
+                memory += failure.bytes() - failure.log_tail.stored_len();
+                stored += failure.log_tail.stored_len();
+            }
+        }
+        (memory as u64, stored as u64)
+    }
+
     fn overhead(&self) -> usize {
+        if self.is_shared() {
+            return 0;
+        }
         let outcome = self.outcome.as_ref();
         let outputs = outcome.map_or(0, |done| {
             done.outputs.len() + done.handover.as_ref().map_or(0, |it| 1 + it.routes.len())

@@ -16,11 +16,11 @@ use super::check::{self, LeaseStatus};
 use super::outcome::{CompletionRow, FailureRow};
 use super::planted::{self, Bug};
 use super::retry_policy::RetryPolicy;
-use super::rows::{AttemptRow, Grant, Job};
+use super::rows::{AttemptRow, Grant, Job, JobFlags};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     AttemptOutcome, CacheAction, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle,
-    Settled, Settlement, Sharing, State,
+    Settled, Settlement, Sharing, State, limits,
 };
 use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
@@ -223,6 +223,10 @@ impl QueueStateMachine {
             max_attempts: max_attempts.unwrap_or(settings.max_attempts),
             backoff: settings.backoff,
         };
+        let may_isolate = outcome == AttemptOutcome::Lost
+            && ctx.level >= limits::OUTAGE_LEVEL
+            && row.temporary.is_none()
+            && !planted::is_active(Bug::LastAttemptShared);
         let attempt = job.attempt(lease).expect("the attempt is stored");
         let worker = attempt.worker.clone();
         let duration_ms = now.saturating_ms_since(attempt.started);
@@ -233,8 +237,10 @@ impl QueueStateMachine {
         self.tally.of(queue).attempt_ended(outcome, duration_ms);
         self.unlink_lease(&grant, queue, &sharing.requires);
         ctx.events.push(Event::Lease(lease));
-        if may_unblock {
-            let freed = (!sharing.requires.is_empty()).then_some(worker);
+        // With isolated jobs, the end of any lease can allow its worker to receive the jobs of other queues.
+        let frees_worker = self.isolated_jobs > 0 || !sharing.requires.is_empty();
+        if may_unblock || frees_worker {
+            let freed = frees_worker.then_some(worker);
             self.wake_after_lease(ctx, queue, freed);
         }
         self.change(ctx, id, |job| {
@@ -250,6 +256,9 @@ impl QueueStateMachine {
                     (_, Some(0)) => (State::Ready, now),
                     (_, Some(delay_ms)) => (State::Delayed, now.saturating_add_ms(delay_ms)),
                 };
+                if may_isolate && job.execution_mut().losses + 1 == policy.max_attempts {
+                    job.flags.set(JobFlags::ISOLATED, true);
+                }
             }
             let execution = job.execution_mut();
             let attempt = execution.remove_grant(lease);

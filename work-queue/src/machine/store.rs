@@ -17,11 +17,13 @@ use super::index::{IndexedFields, QueueIndex};
 use super::keys::{Keys, KeysCache};
 use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
+use super::memory::Footprint;
 use super::migration::Migration;
 use super::pipeline::Pipelines;
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session, count_mut};
 use super::schedule::ScheduleRow;
+use super::shorten::Summaries;
 use super::statistics::Tally;
 use super::temporary::{self, Temporary};
 use super::types::{
@@ -30,6 +32,7 @@ use super::types::{
 use super::worker::{Usage, Worker};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::ApplyContext;
+use quorate_core::pressure::Shortage;
 use quorate_core::table::{DenseTable, LookupMap, SortedSet, Table};
 use quorate_core::types::{LogTime, Name, Slot};
 use quorate_core::value::Values;
@@ -89,6 +92,8 @@ pub(super) struct Header {
     pub(super) revision: u64,
     pub(super) blobs: BlobsHeader,
     pub(super) migration: Migration,
+    /// Whether dead jobs stay in their queues, because memory is low.
+    pub(super) holds_dead_letters: bool,
     #[cfg(feature = "next-level")]
     pub(super) next_level: quorate_core::next_level::Row,
 }
@@ -164,7 +169,16 @@ pub struct QueueStateMachine {
     pub(super) memory: u64,
     /// The size of the values of all jobs and items, in bytes.
     pub(super) stored_bytes: u64,
+    /// The sum of the footprints of all jobs.
+    pub(super) footprint: Footprint,
+    pub(super) summaries: Summaries,
+    /// The number of isolated jobs that are ready or running.
+    pub(super) isolated_jobs: u64,
+    /// For each dead-letter queue, the number of queues that name it.
+    pub(super) dead_letter_queues: BTreeMap<Name, u64>,
 
+    /// The reason why this replica, if it leads, grants no leases.
+    pub(super) shortage: Option<Shortage>,
     /// The last changes of jobs. Snapshots do not contain them.
     pub(super) history: History,
     pub(super) keys_cache: KeysCache,
@@ -259,6 +273,7 @@ impl QueueStateMachine {
             first_revision: self.header.revision,
             stragglers: Default::default(),
             temporary,
+            moved_to: None,
             restricted_workers: 0,
         };
         let is_new = self.link_queue(id, queue);
@@ -275,6 +290,9 @@ impl QueueStateMachine {
         let is_deleted = queue.sweep == Some(QueueSweep::Delete);
         if queue.temporary.is_some() && !is_deleted {
             self.temporaries.insert(temporary::entry(&queue.name, id));
+        }
+        if !is_deleted {
+            self.count_dead_letter_queue(queue.settings.dead_letter.clone(), true);
         }
         (is_deleted || self.names.insert(queue.name.clone(), id).is_none())
             && self.index.insert(id, index).is_none()
@@ -317,10 +335,15 @@ impl QueueStateMachine {
         job.flags.set(JobFlags::EPOCH, self.queue(job.queue).epoch);
         job.payload = self.values.store(std::mem::take(&mut job.payload));
         let batch = job.batch();
+        let queue = job.queue;
         self.history
             .record(&mut self.header.revision, ctx.time, id, &job);
         self.tally.of(job.queue).enqueued += 1;
         assert!(self.link(id, job), "a new job has a new ID: {id}");
+        // The job may displace an aged one.
+        if !self.index(queue).aged.is_empty() {
+            self.update_timer(queue);
+        }
         if let Some((batch, _)) = batch {
             let fields = IndexedFields::of(id, self.job(id));
             self.child_changed(ctx, batch, None, Some(fields));
@@ -358,6 +381,7 @@ impl QueueStateMachine {
             index.dedupe.insert(key.clone(), id);
         }
         dependency::relink(&mut self.dependents, id, &job, 0, job.unmet());
+        self.summaries.add(&mut job);
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), None, Some(&fields));
         for grant in job.grants() {
@@ -386,7 +410,9 @@ impl QueueStateMachine {
         if let Some(run) = job.run_with_files() {
             self.pipelines.jobs_with_files.remove(&(run, id));
         }
+        self.summaries.remove(job);
         edit(job);
+        self.summaries.add(job);
         self.folders.count_job(job, true);
         if let Some(run) = job.run_with_files() {
             self.pipelines.jobs_with_files.insert((run, id));
@@ -406,7 +432,10 @@ impl QueueStateMachine {
             has_ended && !needed && job.run_key(id).is_none(),
         );
         if job.state != State::Dead {
-            job.flags.set(JobFlags::SKIPPED, false);
+            job.flags.set(JobFlags::SKIPPED | JobFlags::AGED, false);
+        }
+        if job.state.is_final() {
+            job.flags.set(JobFlags::ISOLATED, false);
         }
         let after = IndexedFields::of(id, job);
         let (batch, joins, keys) = (job.batch(), job.joins(), keyed(job));
@@ -428,8 +457,9 @@ impl QueueStateMachine {
             self.resolve(id.into(), after.resolution());
         }
         // A suspect worker receives nothing while a job that it has just failed is first in line (`must_leave_to_others`). If
-        // that was this job, the worker can now take the next one.
-        let may_unblock = before.state == State::Ready && self.queue(queue).may_restrict_workers();
+        // that was this job, the worker can now take the next one. The same holds for busy workers and an isolated job.
+        let may_unblock = before.state == State::Ready
+            && (before.isolated_until.is_some() || self.queue(queue).may_restrict_workers());
         if is_new_state && (after.state == State::Ready || may_unblock) {
             self.emit_ready(ctx, queue);
         }
@@ -466,7 +496,9 @@ impl QueueStateMachine {
             .get_mut(&id)
             .expect("a job is looked up before it is changed");
         let (queue, before) = (job.queue, IndexedFields::of(id, job));
+        self.summaries.remove(job);
         job.store_values(&mut self.values);
+        self.summaries.add(job);
         let after = IndexedFields::of(id, job);
         self.reindex(queue, None, Some(&before), Some(&after));
     }
@@ -482,6 +514,7 @@ impl QueueStateMachine {
             "a leased job is not removed: {id}"
         );
         self.folders.count_job(&job, false);
+        self.summaries.remove(&job);
         if let Some(run) = job.run_with_files() {
             self.pipelines.jobs_with_files.remove(&(run, id));
         }
@@ -537,8 +570,9 @@ impl QueueStateMachine {
 
     /// Returns the next job of a queue that is due, and when.
     pub(super) fn next_due(&self, queue: QueueId) -> Option<(LogTime, JobId)> {
-        let retention_ms = self.queue(queue).settings.retention_ms;
-        self.index(queue).next_due(retention_ms)
+        let retention = self.queue(queue).settings.retention();
+        let next = self.index(queue).next_due(retention);
+        next.into_iter().chain(self.next_aged(queue)).min()
     }
 
     /// Updates the timer of a queue.
@@ -578,6 +612,11 @@ impl QueueStateMachine {
         self.memory -= before.map_or(0, |fields| fields.memory);
         self.stored_bytes += after.map_or(0, |fields| fields.stored);
         self.stored_bytes -= before.map_or(0, |fields| fields.stored);
+        let footprint = |fields: Option<&IndexedFields>| {
+            fields.map(|fields| fields.footprint).unwrap_or_default()
+        };
+        self.footprint.replace(footprint(before), footprint(after));
+        self.reindex_isolation(before, after);
         if before.is_some_and(IndexedFields::is_timed) || after.is_some_and(IndexedFields::is_timed)
         {
             self.update_timer(queue);
@@ -594,7 +633,7 @@ impl QueueStateMachine {
             }
             // The timers can lag behind. A job whose retention has already ended is evicted first, so that it displaces no other
             // job.
-            let expired = index.expired(ctx.time, self.queue(queue).settings.retention_ms);
+            let expired = index.expired(ctx.time, self.queue(queue).settings.retention());
             match expired.or_else(|| index.oldest_evictable(ctx.time, 0)) {
                 Some(oldest) => self.remove(ctx, oldest),
                 None => break,

@@ -47,6 +47,10 @@ pub(super) fn answer_fields(answer: &mut Answer, visit: &mut impl FnMut(Field<'_
             let payloads = items.iter_mut().map(|view| &mut view.item.payload);
             payloads.map(Field::Bytes).for_each(visit);
         }
+        Answer::Scanned(jobs, _) => {
+            let payloads = jobs.iter_mut().map(|(_, payload)| payload);
+            payloads.map(Field::Bytes).for_each(visit);
+        }
         Answer::CacheEntry(found) => {
             if let Some(done) = &mut found.entry {
                 visit(Field::Bytes(&mut done.result));
@@ -64,6 +68,7 @@ pub(super) fn answer_fields(answer: &mut Answer, visit: &mut impl FnMut(Field<'_
         | Answer::Worker(_)
         | Answer::Workers(..)
         | Answer::Owners(_)
+        | Answer::Causes(..)
         | Answer::ReadyQueues(_)
         | Answer::Pipeline(_)
         | Answer::Pipelines(..)

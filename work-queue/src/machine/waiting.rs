@@ -1,6 +1,7 @@
 //! The answer to "why is this job waiting?". Each rule that holds a job back adds its reason here.
 
 use super::dependency::masked;
+use super::isolation::Load;
 use super::keys::Key;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, Queue, QueueId};
@@ -8,9 +9,11 @@ use super::store::QueueStateMachine;
 use super::types::{
     AttemptOutcome, BatchState, DependencyId, JobId, Resources, Rule, State, Waiting, WorkerState,
 };
+use quorate_core::pressure::Shortage;
 use quorate_core::text::count;
 use quorate_core::types::LogTime;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time within which a worker that waits for work leases a ready job.
@@ -58,8 +61,15 @@ impl Waiting {
 
 fn paused(queue: &Queue) -> Option<Waiting> {
     queue.paused.then(|| {
-        let detail = format!("queue {} is paused; resume it", queue.name);
-        Waiting::new(Rule::Paused, detail, queue.paused_at)
+        let name = &queue.name;
+        let (rule, detail) = match &queue.moved_to {
+            None => (Rule::Paused, format!("queue {name} is paused; resume it")),
+            Some(to) => (
+                Rule::Moved,
+                format!("queue {name} has moved to {to}, so no job runs here; point its producers there, and repeat the move"),
+            ),
+        };
+        Waiting::new(rule, detail, queue.paused_at)
     })
 }
 
@@ -86,13 +96,14 @@ fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waitin
 
 fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
     let left = between(now, until);
-    let last = job.decisive_attempt();
-    let detail = match last.map(|attempt| (attempt.number, attempt.ended)) {
+    let stored = job.decisive_attempt().map(|attempt| attempt.number);
+    let number = stored.unwrap_or(job.attempts());
+    let detail = match job.last_end().map(|last| last.outcome) {
         None => format!("scheduled to be ready in {left}"),
-        Some((number, Some((_, AttemptOutcome::Released)))) => {
+        Some(AttemptOutcome::Released) => {
             format!("attempt {number} returned the job to the queue; retrying in {left}")
         }
-        Some((number, _)) => format!("attempt {number} failed; retrying in {left}"),
+        Some(_) => format!("attempt {number} failed; retrying in {left}"),
     };
     Waiting::new(Rule::Delayed, detail, job.delayed_since())
 }
@@ -152,7 +163,7 @@ impl QueueStateMachine {
             let index = self.index(job.queue);
             let is_unhindered = obstacles.is_empty() && index.workers.len() <= workers_max;
             if !queue.paused && is_unhindered && !planted::is_active(Bug::ReasonMissing) {
-                reasons.push(no_worker(queue, index.counts.leased, job.at, now));
+                reasons.push(self.not_leased(job.queue, job.at, now, workers_max));
             }
             reasons.extend(obstacles.into_iter().map(|it| it.holding(0)));
         } else if job.state == State::Delayed {
@@ -164,6 +175,53 @@ impl QueueStateMachine {
             reasons.push(delayed(job, until, now));
         }
         reasons
+    }
+
+    /// Returns the reason why a job without obstacles is not leased, although it became ready at `ready`. It examines at most
+    /// `workers_max` workers.
+    fn not_leased(&self, id: QueueId, ready: LogTime, now: LogTime, workers_max: usize) -> Waiting {
+        let queue = self.queue(id);
+        let index = self.index(id);
+        let name = &queue.name;
+        let is_held_back = |worker: &&Arc<str>| match self.load(worker, id) {
+            Load::Idle => false,
+            Load::Busy => index.isolated_ready > 0,
+            Load::Reserved => true,
+        };
+        let (rule, detail) = if queue.last_request.is_none() && self.is_dead_letter_queue(id) {
+            let advice =
+                format!("see why with `quorate queue causes {name}`, and retry or cancel them");
+            (
+                Rule::DeadLetters,
+                format!("queue {name} stores dead letters; {advice}"),
+            )
+        } else if self.shortage == Some(Shortage::Memory) {
+            let advice =
+                "if that lasts, remove finished batches and runs, or give every node more memory";
+            (
+                Rule::Memory,
+                format!(
+                    "the memory of the nodes is full, so no job is leased until running jobs end; {advice}"
+                ),
+            )
+        } else if self.shortage == Some(Shortage::Disk) {
+            (
+                Rule::Disk,
+                "the disk of a node is full, so no job is leased; free space, or cancel jobs"
+                    .to_owned(),
+            )
+        } else if let Some(worker) = index.workers.iter().take(workers_max).find(is_held_back) {
+            let reason = "a job that may crash its worker has its last attempt alone";
+            (
+                Rule::Isolation,
+                format!(
+                    "worker {worker} receives no further job until its current ones end, because {reason}"
+                ),
+            )
+        } else {
+            return no_worker(queue, index.counts.leased, ready, now);
+        };
+        Waiting::new(rule, detail, ready.min(now))
     }
 
     /// Describes the fairness keys whose turns come before that of a ready job.
@@ -381,9 +439,9 @@ impl QueueStateMachine {
             let held: u64 = reasons.iter().map(|it| it.jobs).sum();
             let restricted = self.restricted_worker(self.job(ready), now, WORKERS_MAX);
             reasons.extend(restricted.map(|it| it.holding(1)));
-            let mut reason = no_worker(queue, counts.leased, self.job(ready).at, now);
+            let mut reason = self.not_leased(id, self.job(ready).at, now, WORKERS_MAX);
             reason.jobs = counts.ready.saturating_sub(held).max(1);
-            if index.workers.len() > WORKERS_MAX {
+            if index.workers.len() > WORKERS_MAX && reason.rule == Rule::NoWorker {
                 reason.detail = format!(
                     "queue {} has too many workers to examine; they are busy, stopped or quarantined, or lack resources",
                     queue.name

@@ -3,23 +3,12 @@
 use super::{Batch, Queue};
 use crate::check::within;
 use crate::machine::{
-    Answer, BatchId, BatchView, ChildView, Command, JobId, JobView, Query, QueueView, Redrive,
-    State, WorkerView, limits,
+    Answer, BatchId, BatchView, Causes, ChildView, Command, JobFilter, JobId, JobView, Query,
+    QueueView, Redrive, WorkerView, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::text;
 use quorate_core::types::Name;
-use std::sync::Arc;
-
-/// Selects jobs of a queue for [`Queue::jobs`]. The default selects all.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct JobFilter {
-    /// Only jobs in this state.
-    pub state: Option<State>,
-    /// Only jobs with this label: key and value.
-    pub label: Option<(Arc<str>, Arc<str>)>,
-}
 
 /// Items of a list, and where the next page starts.
 type Page<T, C> = (Vec<T>, Option<C>);
@@ -49,7 +38,7 @@ impl Queue {
         self.done(Command::Drain { queue }).await
     }
 
-    /// Makes dead jobs of a queue ready again, or moves jobs to another queue. Returns their number. This sends one request for
+    /// Makes failed jobs of a queue ready again, or moves jobs to another queue. Returns their number. This sends one request for
     /// every 10,000 jobs or fewer, so an error or a dropped future may leave the redrive incomplete.
     pub async fn redrive(&self, queue: &str, mut redrive: Redrive) -> Result<u64, Error> {
         let (queue, mut after, mut total) = (Name::new(queue)?, None, 0);
@@ -103,14 +92,25 @@ impl Queue {
         limit: usize,
     ) -> Result<Vec<JobView>, Error> {
         let queue = Name::new(queue)?;
-        let query = |after, limit| Query::Jobs {
-            queue: queue.clone(),
-            state: filter.state,
-            label: filter.label.clone(),
-            after,
-            limit,
-        };
+        let query = |after, limit| Query::jobs(queue.clone(), filter.clone(), after, limit);
         self.list(limit, query, Answer::jobs).await
+    }
+
+    /// Groups the failed jobs of a queue by cause: the dead ones, those that wait for another attempt, and dead letters. Needs
+    /// machine level 4.
+    pub async fn causes(&self, queue: &str) -> Result<Causes, Error> {
+        let queue = Name::new(queue)?;
+        let mut all = Causes::default();
+        let mut after = None;
+        loop {
+            let queue = queue.clone();
+            let (causes, next) = self.query(Query::Causes { queue, after }).await?.causes()?;
+            all.merge(causes);
+            after = next;
+            if after.is_none() {
+                return Ok(all);
+            }
+        }
     }
 
     /// Returns the first `limit` batches, oldest first.

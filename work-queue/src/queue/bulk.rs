@@ -2,7 +2,7 @@
 
 use super::Queue;
 use crate::check::within;
-use crate::machine::{Answer, Command, JobId, Query, Reply, State, limits};
+use crate::machine::{Answer, Command, JobFilter, JobId, JobView, Query, Reply, State, limits};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error};
 use quorate_core::text;
@@ -29,6 +29,54 @@ pub struct JobSelection {
     pub through: Option<JobId>,
     /// Whether the jobs are only counted, and not changed.
     pub dry_run: bool,
+    /// See [`JobFilter::error_contains`].
+    pub error_contains: Option<Arc<str>>,
+    /// See [`JobFilter::cause`].
+    pub cause: Option<Arc<str>>,
+    /// See [`JobFilter::payload_contains`].
+    pub payload_contains: Option<Arc<str>>,
+    /// See [`JobFilter::origin`].
+    pub origin: Option<Name>,
+    /// Whether `state` is ignored.
+    pub(crate) has_any_state: bool,
+}
+
+impl JobSelection {
+    /// Selects the jobs of a filter. If that has no state, it selects all states that can be cancelled, and the member `state` has no
+    /// effect.
+    pub fn matching(filter: JobFilter) -> Self {
+        Self {
+            state: filter.state.unwrap_or(State::Ready),
+            has_any_state: filter.state.is_none(),
+            label: filter.label,
+            error_contains: filter.error_contains,
+            cause: filter.cause,
+            payload_contains: filter.payload_contains,
+            origin: filter.origin,
+            ..Self::default()
+        }
+    }
+
+    /// Selects the jobs of a request to the API, in which the default state is ready unless the filter needs a search.
+    #[cfg(feature = "server")]
+    pub(crate) fn of_request(mut filter: JobFilter) -> Self {
+        if !filter.needs_search() {
+            filter.state.get_or_insert(State::Ready);
+        }
+        Self::matching(filter)
+    }
+
+    /// Returns its filter.
+    pub(crate) fn filter(&self) -> JobFilter {
+        JobFilter {
+            state: (!self.has_any_state).then_some(self.state),
+            label: self.label.clone(),
+            error_contains: self.error_contains.clone(),
+            cause: self.cause.clone(),
+            payload_contains: self.payload_contains.clone(),
+            origin: self.origin.clone(),
+        }
+    }
 }
 
 impl Default for JobSelection {
@@ -39,6 +87,11 @@ impl Default for JobSelection {
             after: None,
             through: None,
             dry_run: false,
+            error_contains: None,
+            cause: None,
+            payload_contains: None,
+            origin: None,
+            has_any_state: false,
         }
     }
 }
@@ -106,21 +159,22 @@ where
     );
     let is_in_range = |job: &JobId| through.is_none_or(|through| *job <= through);
     let (mut jobs, mut has_runs) = (Vec::new(), false);
+    let can_cancel = |job: &&JobView| {
+        let has_ended =
+            matches!(job.state, State::Completed | State::Cancelled) || job.moved_to.is_some();
+        is_in_range(&job.id) && !has_ended
+    };
     for _ in 0..PAGES_MAX {
-        let page = Query::Jobs {
-            queue: queue.clone(),
-            state: Some(state),
-            label: selection.label.clone(),
-            after,
-            limit: limits::PAGE_MAX,
-        };
+        let page = Query::jobs(queue.clone(), selection.filter(), after, limits::PAGE_MAX);
+        let is_search = page.is_search();
         let (page, next) = query(page).await?.jobs()?;
-        for job in page.iter().filter(|job| is_in_range(&job.id)) {
+        for job in page.iter().filter(can_cancel) {
             jobs.push(job.id);
             has_runs |= job.stage.is_some();
         }
         after = next.filter(is_in_range);
-        if after.is_none() {
+        // A search whose page is not full has used up the time of the request.
+        if after.is_none() || (is_search && page.len() < limits::PAGE_MAX as usize) {
             break;
         }
     }

@@ -14,7 +14,6 @@ mod producer;
 mod results;
 mod schedules;
 
-pub use admin::JobFilter;
 pub use batch::{Batch, BatchBuilder};
 pub use bulk::{CancelledJobs, JobSelection};
 pub use jobs::{Enqueued, JobBuilder, requests};

@@ -369,6 +369,9 @@ mod tests {
         };
         let queue = QueueView {
             temporary_ms: None,
+            dead_removed_at: None,
+            is_dead_letter_queue: false,
+            moved_to: None,
             name: name.clone(),
             settings: Settings {
                 max_jobs: 10_000,

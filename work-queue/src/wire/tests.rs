@@ -169,8 +169,11 @@ prop_compose! {
     fn redrive()(
         (state, label, error_contains, to) in (of(state()), of((text(), text())), of(text()), of(name())),
         (older_than_ms, max, rate, dry_run) in any::<(u64, Option<u32>, Option<u32>, bool)>(),
+        (cause, payload_contains, origin, to_origin) in (of(text()), of(text()), of(name()), any::<bool>()),
     ) -> Redrive {
-        Redrive { state, label, error_contains, older_than_ms, max, rate, to, dry_run }
+        Redrive {
+            state, label, error_contains, older_than_ms, max, rate, to, dry_run, cause, payload_contains, origin, to_origin,
+        }
     }
 }
 
@@ -194,10 +197,11 @@ prop_compose! {
         (initial_ms, max_ms) in any::<(u64, u64)>(),
         (max_jobs, max_bytes, ageing_ms, completed, dead, cancelled) in any::<(u64, u64, u64, u64, u64, u64)>(),
         order in select(vec![Order::Fifo, Order::Deadline]), dead_letter in of(name()), limited in limited().boxed(),
+        dead_retention_ms in of(any::<u64>()),
     ) -> Settings {
         Settings {
             lease_ms, stall_ms, timeout_ms, max_attempts, backoff: BackoffSettings { initial_ms, max_ms }, max_jobs,
-            max_bytes, retention_ms: Retention { completed, dead, cancelled }, order, ageing_ms, dead_letter,
+            max_bytes, retention_ms: Retention { completed, dead, cancelled }, order, ageing_ms, dead_letter, dead_retention_ms,
             ..limited
         }
     }
@@ -255,6 +259,7 @@ fn queue_command() -> impl Strategy<Value = Command> {
         name().prop_map(|queue| Command::DeleteQueue { queue }),
         name().prop_map(|queue| Command::Pause { queue }),
         name().prop_map(|queue| Command::Resume { queue }),
+        (name(), text()).prop_map(|(queue, to)| Command::MarkMoved { queue, to }),
         name().prop_map(|queue| Command::Purge { queue }),
         name().prop_map(|queue| Command::Drain { queue }),
         (name(), redrive(), of(job_id())).prop_map(|(queue, redrive, after)| Command::Redrive {
@@ -451,10 +456,12 @@ prop_compose! {
         (result, result_is_json, outputs) in (of(data()), any::<bool>(), blobs()),
         (waiting, dead_reason, cancel_requested) in (waiting(), text(), any::<bool>()),
         origin in of((job_id(), name(), text())), (moved_to, stage) in (of(job_id()), of(pipelines::stage_info())),
+        (last_error, attempt_count, removed_at) in (text(), any::<u32>(), of(time())),
     ) -> JobView {
         JobView {
             id, queue, state, job, enqueued, finished, ready_at, failures, losses, releases, attempts,
             progress, result, result_is_json, outputs, waiting, dead_reason, cancel_requested, moved_to, stage, lost_values,
+            last_error, attempt_count, removed_at,
             origin: origin.map(|(job, queue, error)| Origin { job, queue, error }),
         }
     }
@@ -469,8 +476,12 @@ prop_compose! {
 
 prop_compose! {
     fn queue_view()(name in name(), settings in settings(), (paused, draining) in any::<(bool, bool)>(),
-        counts in counts(), (bytes, oldest_age_ms, held_dead, temporary_ms) in any::<(u64, u64, u64, Option<u64>)>(), waiting in waiting()) -> QueueView {
-        QueueView { name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining, held_dead, temporary_ms }
+        counts in counts(), (bytes, oldest_age_ms, held_dead, temporary_ms) in any::<(u64, u64, u64, Option<u64>)>(), waiting in waiting(),
+        (dead_removed_at, is_dead_letter_queue, moved_to) in (of(time()), any::<bool>(), of(text()))) -> QueueView {
+        QueueView {
+            name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining, held_dead, temporary_ms, dead_removed_at,
+            is_dead_letter_queue, moved_to,
+        }
     }
 }
 
@@ -544,6 +555,7 @@ fn check_command(command: Command) {
         Command::DeleteQueue { .. } => check_method::<_, pb::DeleteQueueRequest>(command),
         Command::Pause { .. } => check_method::<_, pb::PauseQueueRequest>(command),
         Command::Resume { .. } => check_method::<_, pb::ResumeQueueRequest>(command),
+        Command::MarkMoved { .. } => check_method::<_, pb::MarkMovedRequest>(command),
         Command::Purge { .. } => check_method::<_, pb::PurgeQueueRequest>(command),
         Command::Redrive { .. } => check_method::<_, pb::RedriveQueueRequest>(command),
         Command::Enqueue { .. } => check_method::<_, pb::EnqueueRequest>(command),

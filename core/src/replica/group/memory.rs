@@ -9,29 +9,35 @@ use super::space::{SHORT_BYTES_MAX, Tier};
 use crate::codec;
 use crate::error::{Code, Error};
 use crate::machine::{Growth, OpKey, StateMachine};
+use crate::pressure::{Pressure, Shortage};
 use crate::types::{ClockReading, Principal};
 
 /// The limit on the state is the memory of the smallest node divided by this number.
 const STATE_SHARE: u64 = 3;
 
-/// The size of the state, in eighths of the limit, from which the leader removes data that is stored only for inspection.
+/// The size of the state, in eighths of the limit, from which the leader rejects commands that add data. Before that, it removes
+/// data that is stored only for inspection (see [`Pressure`]).
 ///
 /// At the following thresholds, also in eighths, the leader rejects more and more kinds of commands. Commands that complete
 /// work are rejected last, so that work that has begun can end and free memory. Their results may take the state above the
 /// limit. A node therefore accepts a snapshot whose state needs up to half of its memory, which is twelve eighths on the
 /// smallest node.
-const RELEASE: u64 = 5;
-/// The threshold for commands that add data.
 const REJECT_NEW: u64 = 6;
-/// The threshold for commands that start or continue work.
+/// The threshold for commands that start or continue work, except for those that [`WORK_SHARE`] admits.
 const REJECT_WORK: u64 = 7;
+/// The threshold for all commands that start or continue work.
+const REJECT_ALL_WORK: u64 = 9;
 /// The threshold for commands that complete work.
 const REJECT_RESULTS: u64 = 10;
 /// The threshold for new client streams and for responses that are stored for retries.
 const REJECT_KEYS: u64 = 11;
 
+/// Accepted work continues above [`REJECT_WORK`] while the transient part of the state is less than the limit divided by this number.
+/// Only work frees the lasting part, so the cluster would otherwise stop for good.
+const WORK_SHARE: u64 = 16;
+
 /// The part of the limit, in sixteenths, that the plain idempotency keys of one principal may use in their compact form. It is
-/// below [`RELEASE`], so that other callers can continue.
+/// too little to make the memory low, so that other callers can continue.
 const KEYS_OF_PRINCIPAL: u64 = 9;
 
 /// The delay before a rejected caller should retry.
@@ -50,27 +56,50 @@ impl<M: StateMachine> Group<M> {
         known.fold(self.config.memory_bytes, u64::min) / STATE_SHARE
     }
 
-    /// Returns the approximate memory of the state in bytes, and the size from which the leader rejects new data.
+    /// Returns the approximate memory of the state in bytes, with the room that is reserved for accepted work, and the size from
+    /// which the leader rejects new data.
     pub fn memory_bytes(&self) -> (u64, u64) {
-        (self.state_bytes(), self.state_bytes_max() / 8 * REJECT_NEW)
+        let used = self.state_bytes() + self.state.machine.reserved_bytes();
+        (used, self.state_bytes_max() / 8 * REJECT_NEW)
+    }
+
+    /// Returns the size of the state from which accepted work does not start.
+    fn work_bytes_max(&self) -> u64 {
+        let limit = self.state_bytes_max();
+        if self.state.machine.transient_bytes() < limit / WORK_SHARE {
+            limit / 8 * REJECT_ALL_WORK
+        } else {
+            limit / 8 * REJECT_WORK
+        }
+    }
+
+    /// Returns the reason why accepted work cannot start now.
+    fn shortage(&self) -> Option<Shortage> {
+        if self.state_bytes() >= self.work_bytes_max() {
+            return Some(Shortage::Memory);
+        }
+        self.full_member(Tier::Work).map(|_| Shortage::Disk)
     }
 
     /// Fails if the nodes do not have enough memory or disk space for a command. If the command completes work and there is no
     /// room to start new work, removes the part of the command that would do so.
     pub(super) fn check_capacity(&self, command: &mut M::Command) -> Result<(), Error> {
-        let part = match M::growth(command) {
+        let (used, max) = match M::growth(command) {
             Growth::Adds => {
                 self.check_space(Tier::New)?;
-                REJECT_NEW
+                self.memory_bytes()
             }
             Growth::Continues => {
                 self.check_space(Tier::Work)?;
-                REJECT_WORK
+                let max = if self.state.machine.advances_work(command) {
+                    self.work_bytes_max()
+                } else {
+                    self.state_bytes_max() / 8 * REJECT_WORK
+                };
+                (self.state_bytes(), max)
             }
             Growth::Completes => {
-                if self.state_bytes() >= self.state_bytes_max() / 8 * REJECT_WORK
-                    || self.full_member(Tier::Work).is_some()
-                {
+                if self.shortage().is_some() {
                     M::strip_new_work(command);
                 }
                 if let Err(full) = self.check_space(Tier::Results) {
@@ -79,11 +108,11 @@ impl<M: StateMachine> Group<M> {
                     }
                     self.check_space(Tier::Short)?;
                 }
-                REJECT_RESULTS
+                let max = self.state_bytes_max() / 8 * REJECT_RESULTS;
+                (self.state_bytes(), max)
             }
             Growth::Removes => return Ok(()),
         };
-        let (used, max) = (self.state_bytes(), self.state_bytes_max() / 8 * part);
         if used < max {
             return Ok(());
         }
@@ -130,8 +159,14 @@ impl<M: StateMachine> Group<M> {
     /// Proposes the removal of data that is stored only for inspection, if memory is low or a disk is full. With memory, this
     /// begins before the leader has to reject new data. The log ends at `last_index`.
     pub(in crate::replica) fn release_memory(&mut self, now: ClockReading, last_index: u64) {
-        let is_low = self.state_bytes() >= self.state_bytes_max() / 8 * RELEASE
-            || self.should_free_disk(now.mono);
+        self.state.machine.set_shortage(self.shortage());
+        let (used_bytes, _) = self.memory_bytes();
+        let pressure = Pressure {
+            limit_bytes: self.state_bytes_max(),
+            used_bytes,
+            lasting_bytes: used_bytes.saturating_sub(self.state.machine.transient_bytes()),
+            is_disk_full: self.should_free_disk(now.mono),
+        };
         let (index, time) = (self.state.index, self.log_time(now));
         let may_exceed_quota =
             self.state.dedupe.memory_bytes() >= self.state_bytes_max() / 16 * KEYS_OF_PRINCIPAL;
@@ -141,11 +176,8 @@ impl<M: StateMachine> Group<M> {
         };
         // Stored responses expire only when an entry is applied, and an idle cluster would propose no entry.
         leader_term.needs_entry_to_free_responses =
-            (is_low || may_exceed_quota) && self.state.dedupe.has_expired(time);
-        if !is_low {
-            return;
-        }
-        let Some(command) = self.state.machine.release_memory(time) else {
+            (pressure.is_low() || may_exceed_quota) && self.state.dedupe.has_expired(time);
+        let Some(command) = self.state.machine.relieve(time, self.state.level, pressure) else {
             return;
         };
         let term = leader_term.term;

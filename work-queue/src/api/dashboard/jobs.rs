@@ -253,6 +253,7 @@ pub(super) async fn cancel(
         after: optional("page_token", &filter.page_token)?,
         through: optional("through", &filter.through)?,
         dry_run: filter.dry_run,
+        ..JobSelection::default()
     };
     let cancelled = visit
         .api

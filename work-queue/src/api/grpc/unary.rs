@@ -5,7 +5,7 @@ use crate::JobSelection;
 use crate::api::{Api, trace};
 use crate::check::within;
 use crate::machine::{
-    Answer, Command, LeaseRequest, Query, Renewal, Reply, State, unexpected_reply,
+    Answer, Command, JobFilter, LeaseRequest, Query, Renewal, Reply, unexpected_reply,
 };
 use crate::methods::methods;
 use crate::service::{QueueService as _, RequestContext};
@@ -77,13 +77,19 @@ fn lease_request(message: pb::LeaseRequest) -> Result<(LeaseRequest, u64), Error
 
 /// Reads a request to cancel jobs: their queue and their filters.
 fn job_selection(message: pb::CancelJobsRequest) -> Result<(Name, JobSelection), Error> {
-    let state: Option<State> = read("state", message.state)?;
-    let selection = JobSelection {
-        state: state.unwrap_or(State::Ready),
+    let filter = JobFilter {
+        state: read("state", message.state)?,
         label: read("label", message.label)?,
+        error_contains: read("error_contains", message.error_contains)?,
+        cause: read("cause", message.cause)?,
+        payload_contains: read("payload_contains", message.payload_contains)?,
+        origin: read("origin", message.origin)?,
+    };
+    let selection = JobSelection {
         after: read("page_token", message.page_token)?,
         through: read("through", message.through)?,
         dry_run: message.dry_run,
+        ..JobSelection::of_request(filter)
     };
     Ok((read("queue", message.queue)?, selection))
 }

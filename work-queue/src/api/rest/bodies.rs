@@ -6,8 +6,8 @@ use crate::check::within;
 use crate::json::data::{Base64, present, read_bytes};
 use crate::json::job::{JobIn, JoinIn};
 use crate::machine::{
-    Blob, Command, Completion, Failure, Handover, JobId, LeaseId, Missed, OnDead, Overlap, Query,
-    ResourcesIn, Schedule, SessionId, Settle, Settlement, State,
+    Blob, Command, Completion, Failure, Handover, JobFilter, JobId, LeaseId, Missed, OnDead,
+    Overlap, Query, ResourcesIn, Schedule, SessionId, Settle, Settlement, State,
 };
 use crate::service::QueueService as _;
 use crate::wire::{Wire, read};
@@ -23,6 +23,20 @@ use utoipa::{IntoParams, ToSchema};
 /// Reads a flag that may be absent, but not null.
 fn stated<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
     bool::deserialize(deserializer).map(Some)
+}
+
+/// Returns the filter in a body or a query string. All of them have the same members.
+macro_rules! job_filter {
+    ($request:ident) => {
+        JobFilter {
+            state: $request.state,
+            label: $request.label.as_deref().map(label).transpose()?,
+            error_contains: $request.error_contains,
+            cause: $request.cause,
+            payload_contains: $request.payload_contains,
+            origin: $request.origin,
+        }
+    };
 }
 
 /// Declares the bodies of other requests.
@@ -45,12 +59,19 @@ bodies! {
     /// Selects jobs, which must match all filters, and states what happens to them.
     #[derive(Default)]
     Redrive {
-        /// `dead`, which is the default, `ready` or `delayed`. The last two need `to`.
+        /// `dead`, `ready` or `delayed`. Ready jobs must move. Delayed jobs that stay become ready only if they have had an attempt.
+        /// The default is `dead`. With `cause`, `payload_contains`, `origin` or `to_origin`, it is each job that has a cause.
         state: Option<State>,
         /// Only jobs with this label, as `key=value`.
         #[schema(pattern = "^[^=]+=")] label: Option<String>,
-        /// Only jobs whose last error from a worker contains this text.
+        /// Only jobs whose last error, or whose reason for being dead, contains this text.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
+        /// Only the jobs of the cause with this ID. This and the next two members need machine level 4.
+        #[schema(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
+        /// Only jobs whose payload contains this text.
+        #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
+        /// Only jobs that have moved here from this queue.
+        origin: Option<Name>,
         /// The minimum time since the job died or, in other states, was enqueued.
         #[serde(default, deserialize_with = "integer")] older_than_ms: u64,
         /// Maximum number of jobs. One request examines at most 10,000.
@@ -59,6 +80,8 @@ bodies! {
         #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1)] rate: Option<u32>,
         /// Another queue, in which the jobs get new IDs.
         to: Option<Name>,
+        /// Returns dead letters to the queues in which they have died. `origin` without `to` implies it. Needs machine level 4.
+        #[serde(default)] to_origin: bool,
         /// Only counts the jobs.
         #[serde(default)] dry_run: bool,
         /// An opaque string: the `next_page_token` of the previous response.
@@ -75,10 +98,19 @@ bodies! {
     /// Selects the jobs to cancel, which must match all filters.
     #[derive(Default)]
     CancelJobs {
-        /// `ready`, which is the default, `delayed`, `blocked`, `leased` or `dead`.
+        /// `ready`, `delayed`, `blocked`, `leased` or `dead`. The default is `ready`. With `error_contains`, `cause`,
+        /// `payload_contains` or `origin`, it is all of these.
         state: Option<State>,
         /// Only jobs with this label, as `key=value`.
         #[schema(pattern = "^[^=]+=")] label: Option<String>,
+        /// Only jobs whose last error, or whose reason for being dead, contains this text. Needs machine level 4.
+        #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
+        /// Only the jobs of the cause with this ID. This and the next two members need machine level 4.
+        #[schema(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
+        /// Only jobs whose payload contains this text.
+        #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
+        /// Only jobs that have moved here from this queue.
+        origin: Option<Name>,
         /// Only this job and earlier ones. With the `last_job_id` of a dry run, no job is cancelled that was enqueued after it.
         through: Option<JobId>,
         /// Only counts the jobs.
@@ -283,14 +315,13 @@ bodies! {
 impl Redrive {
     pub(super) fn into_command(self, queue: Name) -> Result<Command, Error> {
         let redrive = crate::machine::Redrive {
-            state: self.state,
-            label: self.label.as_deref().map(label).transpose()?,
-            error_contains: self.error_contains,
             older_than_ms: self.older_than_ms,
             max: self.max,
             rate: self.rate,
             to: self.to,
+            to_origin: self.to_origin,
             dry_run: self.dry_run,
+            ..crate::machine::Redrive::matching(job_filter!(self))
         };
         Ok(Command::Redrive {
             queue,
@@ -303,11 +334,10 @@ impl Redrive {
 impl CancelJobs {
     pub(super) fn into_selection(self) -> Result<JobSelection, Error> {
         Ok(JobSelection {
-            state: self.state.unwrap_or(State::Ready),
-            label: self.label.as_deref().map(label).transpose()?,
             after: page_start(self.page_token)?,
             through: self.through,
             dry_run: self.dry_run,
+            ..JobSelection::of_request(job_filter!(self))
         })
     }
 }
@@ -465,9 +495,23 @@ queries! {
         state: Option<State>,
         /// Only jobs with this label, as `key=value`.
         #[param(pattern = "^[^=]+=")] label: Option<String>,
+        /// Only jobs whose last error, or whose reason for being dead, contains this text. Needs machine level 4.
+        #[param(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
+        /// Only the jobs of the cause with this ID. This and the next two parameters need machine level 4.
+        #[param(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
+        /// Only jobs whose payload contains this text.
+        #[param(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
+        /// Only jobs that have moved here from this queue.
+        origin: Option<Name>,
         /// Number of items in the page, at most 1000. Default 100.
         #[param(maximum = 1000)] page_size: u32,
         /// An opaque string: the `next_page_token` of the previous page.
+        page_token: String,
+    }
+
+    /// Continues the causes of a large queue.
+    CausesQuery {
+        /// An opaque string: the `next_page_token` of the previous response.
         page_token: String,
     }
 
@@ -520,13 +564,9 @@ pub(in crate::api) fn label(text: &str) -> Result<(Arc<str>, Arc<str>), Error> {
 }
 
 impl JobsQuery {
-    pub(super) fn query(self, queue: Name) -> Result<crate::machine::Query, Error> {
-        Ok(crate::machine::Query::Jobs {
-            queue,
-            state: self.state,
-            label: self.label.as_deref().map(label).transpose()?,
-            after: page_start::<JobId>(self.page_token)?,
-            limit: self.page_size,
-        })
+    pub(super) fn query(self, queue: Name) -> Result<Query, Error> {
+        let filter = job_filter!(self);
+        let after = page_start::<JobId>(self.page_token)?;
+        Ok(Query::jobs(queue, filter, after, self.page_size))
     }
 }

@@ -69,6 +69,46 @@ shows! {
         oldest_age_ms: u64,
         /// The rules that hold the ready jobs back or, if none is ready, the delayed and blocked jobs.
         waiting: Vec<Waiting> = all(queue.waiting),
+        /// When the next dead job is removed at the latest. This and the next two members need machine level 4.
+        dead_removed_at: Option<Instant> = queue.dead_removed_at.map(Instant),
+        /// Whether a queue names this one as its `dead_letter`.
+        is_dead_letter_queue: bool,
+        /// The cluster to which the queue has moved, until it is resumed here.
+        #[schema(value_type = Option<String>)] moved_to: Option<Arc<str>>,
+    }
+
+    /// The failed jobs of a queue whose errors differ only in numbers and IDs.
+    pub Cause of crate::Cause: |cause| {
+        /// Selects these jobs as the `cause` of a list, a redrive or a cancellation.
+        #[schema(value_type = String)] id: Arc<str>,
+        /// The error, with `#` in place of numbers and IDs.
+        #[schema(value_type = String)] text: Arc<str>,
+        /// For dead letters: the queue in which they have died.
+        origin: Option<Name>,
+        /// Number of dead jobs.
+        dead: u64,
+        /// Number of jobs that wait for another attempt.
+        retrying: u64,
+        /// Number of jobs that wait in this dead-letter queue.
+        dead_letters: u64,
+        /// The job that has failed last.
+        example_job_id: JobId = cause.example,
+        /// The whole error of that job.
+        #[schema(value_type = String)] example_error: Arc<str>,
+        /// The earliest time at which one of the jobs had its last failure.
+        first_at: Instant = Instant(cause.first),
+        /// The latest such time.
+        last_at: Instant = Instant(cause.last),
+    }
+
+    /// The causes of the failed jobs of a queue.
+    pub Causes of (crate::Causes, Option<JobId>): |causes| {
+        /// At most 500 causes. The one with the most jobs comes first.
+        items: Vec<Cause> = all(causes.0.items),
+        /// Number of failed jobs that `items` does not count, because there are too many causes.
+        other_jobs: u64 = causes.0.other_jobs,
+        /// Null unless the queue is too large for one request. The next response has the causes of further jobs, which add to these.
+        next_page_token: Option<String> = causes.1.map(|next| next.to_string()),
     }
 
     /// A rule that holds back a job, a queue or a schedule. Later versions add rules.
@@ -172,7 +212,13 @@ shows! {
         losses: u32,
         /// Number of times that it was returned to the queue.
         releases: u32,
-        /// The last attempts, oldest first.
+        /// Number of attempts that have begun. This and the next two members need machine level 4.
+        attempt_count: u32,
+        /// Why the job has failed last; empty if it has not, or is completed.
+        #[schema(value_type = String)] last_error: Arc<str>,
+        /// When a final job is removed at the latest, once no batch or run needs it.
+        removed_at: Option<Instant> = view.removed_at.map(Instant),
+        /// The last attempts, oldest first. The leader removes them when memory runs low.
         attempts: Vec<Attempt> = all(view.attempts),
         progress: Option<Progress>,
         #[serde(flatten)] result: JobResult = to_fields(view.result, view.result_is_json).into(),

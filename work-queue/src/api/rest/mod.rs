@@ -15,8 +15,8 @@ mod uploads;
 pub(super) use blobs::{BlobStore, download};
 pub(super) use bodies::label;
 pub use json::{
-    Attempt, Batch, BatchResult, BlobStatus, Event, Job, Pipeline, Queue, Run, RunItem, Schedule,
-    Waiting, Worker,
+    Attempt, Batch, BatchResult, BlobStatus, Cause, Causes, Event, Job, Pipeline, Queue, Run,
+    RunItem, Schedule, Waiting, Worker,
 };
 
 use super::Api;

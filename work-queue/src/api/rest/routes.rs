@@ -3,8 +3,8 @@
 use super::bodies::*;
 use super::call::{JsonResponse, Received};
 use super::json::{
-    Batch, BatchResult, BlobStatus, CancelledJobs, Count, Emitted, Enqueued, Job, Kept, Page,
-    Pipeline, Queue, ReadyQueues, Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
+    Batch, BatchResult, BlobStatus, CancelledJobs, Causes, Count, Emitted, Enqueued, Job, Kept,
+    Page, Pipeline, Queue, ReadyQueues, Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
 };
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
@@ -106,7 +106,10 @@ routes! {
         /// Cancels all jobs that are ready, delayed or blocked.
         post "/v1/queues/{queue}/purge" purge_queue (queue: Name) -> 200 Count: |call|
             call.reply(Command::Purge { queue }, Reply::count).await;
-        /// Makes dead jobs ready again, or moves jobs to another queue.
+        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause. Needs machine level 4.
+        get "/v1/queues/{queue}/causes" list_causes (queue: Name) [query: CausesQuery] -> 200 Causes: |call|
+            call.show(Query::Causes { queue, after: page_start(query.page_token)? }, Answer::causes).await;
+        /// Makes failed jobs ready again, or moves jobs to another queue.
         post "/v1/queues/{queue}/redrive" redrive_queue (queue: Name) {body: OptionalJson<Redrive>} -> 200 Redriven: |call|
             call.reply(body.into_command(queue)?, Reply::redriven).await;
         /// Cancels up to 10,000 jobs that match a filter, one after the other. A job that changes its state meanwhile is cancelled too,
@@ -135,6 +138,8 @@ routes! {
         post "/v1/broadcasts/{name}" broadcast (name: Name) {body: Json<JobIn>} -> 200 Count: |call|
             call.reply(Command::Broadcast { name, job: body.into_job()? }, Reply::count).await;
         /// Lists the jobs of a queue in the order of their IDs.
+        ///
+        /// A search ends its page after three seconds, so a page can be short or empty although more follow.
         get "/v1/queues/{queue}/jobs" list_jobs (queue: Name) [query: JobsQuery] -> 200 Page<Job>: |call|
             call.show(query.query(queue)?, Answer::jobs).await;
         /// Returns a job with its state, attempts, progress and result, and the reasons why it is waiting.

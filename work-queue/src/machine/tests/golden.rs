@@ -143,6 +143,7 @@ fn commands() -> Vec<(&'static str, Command)> {
                     rate: Some(2),
                     to: Some(name("t")),
                     dry_run: true,
+                    ..Redrive::default()
                 },
                 after: Some(JobId(6)),
             },
@@ -614,7 +615,7 @@ fn the_additions_of_level_3_keep_their_encoding() {
     };
     for query in [cache::lookup(0), cache::lookup(1), runs] {
         hex(&mut out, "query", &quorate_core::codec::encode(&query));
-        line(&mut out, "answer", &rig.ask(query).unwrap());
+        line(&mut out, "answer", &rig.ask_at(3, query).unwrap());
     }
     let request = LeaseRequest {
         queue: name("t.1"),
@@ -647,7 +648,7 @@ fn the_additions_of_level_3_keep_their_encoding() {
         Query::Queue { queue: name("t.1") },
     ] {
         hex(&mut out, "query", &quorate_core::codec::encode(&query));
-        line(&mut out, "answer", &rig.ask(query).unwrap());
+        line(&mut out, "answer", &rig.ask_at(3, query).unwrap());
     }
     compare("golden_level_3.txt", out, rig);
 }

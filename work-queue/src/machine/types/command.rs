@@ -175,7 +175,7 @@ pub enum Command {
     DeleteQueue { queue: Name },
     /// Stops granting leases until the queue is resumed.
     Pause { queue: Name },
-    /// Ends a pause and a drain.
+    /// Ends a pause and a drain, and forgets that the queue has moved.
     Resume { queue: Name },
     /// Cancels all waiting jobs.
     Purge { queue: Name },
@@ -328,6 +328,24 @@ pub enum Command {
     /// Cancels each of these jobs like [`Command::CancelJob`], and replies with their number. Skips those that are completed,
     /// removed or in another queue.
     CancelListed { queue: Name, jobs: Vec<JobId> },
+    /// Sent by the leader when memory runs low: removes the attempts of jobs. Each job is named by its last lease, and is listed
+    /// with the error that it keeps. A job that was leased since then stays as it is.
+    ShortenHistories { jobs: Vec<(Arc<str>, Vec<LeaseId>)> },
+    /// Sent by the leader when it is about to reject new jobs: removes up to `max` of the aged dead jobs of a queue.
+    EvictAged { queue: Name, max: u64 },
+    /// Sent by the leader when memory becomes low, and when that ends. Dead jobs do not move to a dead-letter queue in between.
+    HoldDeadLetters { hold: bool },
+    /// Sent by a node instead of a [`Command::Redrive`] whose jobs it has searched: redrives those of these jobs whose state still
+    /// allows it. The search has begun after `after`, and continues after `next`.
+    RedriveListed {
+        queue: Name,
+        redrive: Redrive,
+        after: Option<JobId>,
+        jobs: Vec<JobId>,
+        next: Option<JobId>,
+    },
+    /// Pauses a queue, and records that it has moved to the cluster that the text `to` names.
+    MarkMoved { queue: Name, to: Arc<str> },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -410,7 +428,9 @@ impl Command {
             | Self::Broadcast { .. }
             | Self::CreateBatch { .. }
             | Self::Tick { .. } => Growth::Adds,
-            Self::Redrive { redrive, .. } if redrive.to.is_some() && !redrive.dry_run => {
+            Self::Redrive { redrive, .. } | Self::RedriveListed { redrive, .. }
+                if (redrive.to.is_some() || redrive.returns_to_origin()) && !redrive.dry_run =>
+            {
                 Growth::Adds
             }
             // The input of a run can be closed while memory is low, so that the run can end.
@@ -458,6 +478,11 @@ impl Command {
             | Self::CollectBlobs { .. }
             | Self::CleanPipeline { .. }
             | Self::EvictCache { .. }
+            | Self::ShortenHistories { .. }
+            | Self::EvictAged { .. }
+            | Self::HoldDeadLetters { .. }
+            | Self::RedriveListed { .. }
+            | Self::MarkMoved { .. }
             | Self::Evict { .. } => Growth::Removes,
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => Growth::Removes,
@@ -503,6 +528,8 @@ impl Command {
             | Self::Drain { queue }
             | Self::Purge { queue }
             | Self::Redrive { queue, .. }
+            | Self::RedriveListed { queue, .. }
+            | Self::MarkMoved { queue, .. }
             | Self::QuarantineWorker { queue, .. }
             | Self::ReleaseWorker { queue, .. } => (Role::Operator, Target::Queue(queue)),
             Self::PutSchedule { name, .. } | Self::DeleteSchedule { name } => {
@@ -522,6 +549,9 @@ impl Command {
             | Self::ExpireQueues { .. }
             | Self::Evict { .. }
             | Self::EvictCache { .. }
+            | Self::ShortenHistories { .. }
+            | Self::EvictAged { .. }
+            | Self::HoldDeadLetters { .. }
             | Self::Tick { .. } => (Role::Admin, Target::Cluster),
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => (Role::Admin, Target::Cluster),
@@ -547,7 +577,14 @@ impl Command {
                 queues.map(receiver).collect()
             }
             Self::Configure { settings, .. } => settings.dead_letter.iter().map(receiver).collect(),
-            Self::Redrive { redrive, .. } => redrive.to.iter().map(receiver).collect(),
+            Self::Redrive { redrive, .. } | Self::RedriveListed { redrive, .. } => {
+                match redrive.to.as_ref().or(redrive.origin.as_ref()) {
+                    Some(queue) => vec![receiver(queue)],
+                    // The dead letters can have any origin.
+                    None if redrive.to_origin => vec![(Role::Producer, Target::Cluster)],
+                    None => Vec::new(),
+                }
+            }
             Self::Settle { then, .. } => match then.as_ref().and_then(|then| then.session) {
                 Some(session) if session != SessionId::NONE => {
                     vec![(Role::Worker, Target::Id(ObjectId::Session(session)))]
@@ -587,6 +624,10 @@ impl Command {
             | Self::Evict { .. }
             | Self::CleanPipeline { .. }
             | Self::EvictCache { .. }
+            | Self::ShortenHistories { .. }
+            | Self::EvictAged { .. }
+            | Self::HoldDeadLetters { .. }
+            | Self::MarkMoved { .. }
             | Self::Tick { .. } => Vec::new(),
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => Vec::new(),

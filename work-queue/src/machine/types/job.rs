@@ -218,7 +218,7 @@ pub struct Settings {
         )
     )]
     pub max_bytes: u64,
-    /// How long final jobs are kept, at least 10000. Default one day.
+    /// How long final jobs are kept, at least 10000. Default one day, with which `dead_retention_ms` applies to dead jobs.
     #[cfg_attr(feature = "server", schema(value_type = super::retention::RetentionSchema))]
     pub retention_ms: Retention,
     /// The order of the jobs within a priority.
@@ -255,6 +255,14 @@ pub struct Settings {
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
     pub timeout_ms: u64,
+    /// How long dead jobs are kept, instead of their `retention_ms`. The default of 14 days counts as unset: it applies only while
+    /// `retention_ms` is one day, and responses otherwise have null. Needs machine level 4.
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(
+        feature = "server",
+        schema(minimum = 10_000, maximum = 31_622_400_000_u64)
+    )]
+    pub dead_retention_ms: Option<u64>,
     /// A setting that exists only at the next machine level.
     #[cfg(feature = "next-level")]
     #[cfg_attr(feature = "server", schema(ignore))]
@@ -322,6 +330,7 @@ impl Default for Settings {
             quarantine: None,
             speculation: None,
             timeout_ms: 0,
+            dead_retention_ms: None,
             #[cfg(feature = "next-level")]
             added: Default::default(),
         }

@@ -7,8 +7,29 @@ use super::{Command, Settlement, limits};
 impl Command {
     /// Returns the machine level that the command needs, and the field or operation that needs it, unless that level is 1.
     pub(crate) fn needed_level(&self) -> Option<(u16, &'static str)> {
-        let newest = self.level_3_feature().map(|it| (limits::CACHE_LEVEL, it));
-        newest.or_else(|| Some((limits::DISK_LEVEL, self.level_2_feature()?)))
+        let newest = self
+            .level_4_feature()
+            .map(|feature| (limits::OUTAGE_LEVEL, feature));
+        newest
+            .or_else(|| Some((limits::CACHE_LEVEL, self.level_3_feature()?)))
+            .or_else(|| Some((limits::DISK_LEVEL, self.level_2_feature()?)))
+    }
+
+    fn level_4_feature(&self) -> Option<&'static str> {
+        match self {
+            Self::Configure { settings, .. } => {
+                settings.dead_retention_ms.map(|_| "dead_retention_ms")
+            }
+            Self::Redrive { redrive, .. } if redrive.needs_search() => {
+                Some("this selection of jobs")
+            }
+            Self::RedriveListed { .. } => Some("this selection of jobs"),
+            Self::MarkMoved { .. } => Some("marking a queue as moved"),
+            Self::ShortenHistories { .. }
+            | Self::EvictAged { .. }
+            | Self::HoldDeadLetters { .. } => Some("freeing memory"),
+            _ => None,
+        }
     }
 
     fn level_3_feature(&self) -> Option<&'static str> {

@@ -7,6 +7,8 @@ pub(crate) const DISK_LEVEL: u16 = 2;
 pub(crate) const CACHE_LEVEL: u16 = 3;
 /// The machine level that adds temporary queues, broadcasts, and the wait for several queues.
 pub(crate) const TEMPORARY_LEVEL: u16 = 3;
+/// The machine level that adds what outages need: short histories, dead jobs that stay longer, isolated attempts, and searches.
+pub(crate) const OUTAGE_LEVEL: u16 = 4;
 
 /// Maximum size of a payload, a result or a checkpoint from machine level 2 on. A job of this size fits into a log entry with all
 /// its options. Larger data belongs in a blob.
@@ -86,6 +88,10 @@ pub const KEPT_JOBS_MAX: u64 = 100_000;
 pub const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// Maximum number of jobs that one request of a redrive examines.
 pub const REDRIVE_MAX: u32 = 10_000;
+/// Maximum number of causes that a queue reports. With their examples, they stay below [`ANSWER_BYTES_MAX`].
+pub const CAUSES_MAX: usize = 500;
+/// How long a dead job is stored in a queue that sets no retention. It outlasts a holiday.
+pub const DEAD_RETENTION_MS: u64 = 14 * 86_400_000;
 /// Maximum number of dependencies of a job. To wait for more jobs, depend on a batch, which counts as one dependency.
 pub const DEPENDENCIES_MAX: usize = 64;
 /// Maximum number of schedules in one group of replicas.

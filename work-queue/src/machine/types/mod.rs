@@ -10,8 +10,10 @@
 
 mod blobs;
 mod cache;
+mod cause;
 mod command;
 mod event;
+mod filter;
 mod history;
 mod ids;
 mod image;
@@ -34,8 +36,10 @@ mod worker;
 
 pub use blobs::*;
 pub use cache::*;
+pub use cause::*;
 pub use command::*;
 pub use event::*;
+pub use filter::*;
 pub use history::*;
 pub use ids::*;
 pub use image::*;

@@ -2,6 +2,8 @@
 
 use super::blobs::BlobStoreView;
 use super::cache::{CacheKey, CacheLookup};
+use super::cause::Causes;
+use super::filter::JobFilter;
 use super::history::{QueueEvent, Subject};
 use super::ids::{BatchId, JobId, ObjectId, Position, RunId, SessionId};
 use super::pipeline::PipelineView;
@@ -10,6 +12,7 @@ use super::run::{ItemPosition, ItemView, RunView};
 use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, Counts, JobView, QueueView, State};
 use super::worker::WorkerView;
+use bytes::Bytes;
 use quorate_core::types::Name;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -119,9 +122,55 @@ pub enum Query {
         provides: Resources,
         wait_ms: u64,
     },
+    /// The jobs of a queue after this ID that match a filter. The node that receives it answers it with the next two queries.
+    FindJobs {
+        queue: Name,
+        filter: JobFilter,
+        after: Option<JobId>,
+        limit: u32,
+    },
+    /// Examines a limited number of jobs after this ID, for a filter without its text of the payload. `only_failed` selects only
+    /// jobs that have a cause. Only nodes send it.
+    Scan {
+        queue: Name,
+        filter: JobFilter,
+        only_failed: bool,
+        after: Option<JobId>,
+    },
+    /// Those of these jobs that still exist. Only nodes send it.
+    Listed { queue: Name, jobs: Vec<JobId> },
+    /// The causes of the failed jobs of a queue after this ID.
+    Causes { queue: Name, after: Option<JobId> },
 }
 
 impl Query {
+    /// Returns the query for a page of the jobs that match a filter. It works at each machine level if the filter does.
+    pub fn jobs(queue: Name, filter: JobFilter, after: Option<JobId>, limit: u32) -> Self {
+        if filter.needs_search() {
+            return Self::FindJobs {
+                queue,
+                filter,
+                after,
+                limit,
+            };
+        }
+        Self::Jobs {
+            queue,
+            state: filter.state,
+            label: filter.label,
+            after,
+            limit,
+        }
+    }
+
+    /// Whether the query may examine all jobs of a queue.
+    pub(crate) fn is_search(&self) -> bool {
+        matches!(
+            self,
+            Self::FindJobs { .. } | Self::Scan { .. } | Self::Listed { .. } | Self::Causes { .. }
+        )
+    }
+
     /// Returns the query for the present state of a run.
     pub fn run(pipeline: Name, run: RunId) -> Self {
         Self::Run {
@@ -149,6 +198,7 @@ impl Query {
         match self {
             Self::Queues { limit, .. }
             | Self::Jobs { limit, .. }
+            | Self::FindJobs { limit, .. }
             | Self::Batches { limit, .. }
             | Self::BatchResults { limit, .. }
             | Self::Schedules { limit, .. }
@@ -223,4 +273,8 @@ pub enum Answer {
     CacheEntry(Box<CacheLookup>),
     /// The queues that have work, in the order of the query.
     ReadyQueues(Vec<Name>),
+    /// The jobs that a scan has found, and the `after` value of the next one. Each has its payload if the filter has a text for it.
+    Scanned(Vec<(JobId, Bytes)>, Option<JobId>),
+    /// The causes of the examined jobs, and the `after` value of the next query if there are more jobs.
+    Causes(Causes, Option<JobId>),
 }

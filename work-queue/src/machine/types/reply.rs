@@ -2,6 +2,7 @@
 
 use super::blobs::{BlobStoreView, FolderState};
 use super::cache::CacheLookup;
+use super::cause::Causes;
 use super::history::QueueEvent;
 use super::ids::{BatchId, JobId, LeaseId, Position, RunId, SessionId};
 use super::job::Blob;
@@ -144,6 +145,8 @@ contents! {
         blob_store: BlobStoreView = Self::BlobStore(view) => *view;
         cache_entry: CacheLookup = Self::CacheEntry(found) => *found;
         ready_queues: Vec<Name> = Self::ReadyQueues(queues) => queues;
+        scanned: (Vec<(JobId, Bytes)>, Option<JobId>) = Self::Scanned(jobs, next) => (jobs, next);
+        causes: (Causes, Option<JobId>) = Self::Causes(causes, next) => (causes, next);
         owners: Vec<Option<Arc<str>>> = Self::Owners(owners) => owners;
     }
 }

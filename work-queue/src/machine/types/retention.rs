@@ -1,5 +1,7 @@
 //! How long final jobs are stored.
 
+use super::job::Settings;
+use super::limits::DEAD_RETENTION_MS;
 use super::view::State;
 use crate::machine::planted::{self, Bug};
 use quorate_core::types::integer;
@@ -24,6 +26,45 @@ impl Retention {
             State::Dead if !planted::is_active(Bug::RetentionOfOtherState) => self.dead,
             _ => self.cancelled,
         }
+    }
+}
+
+impl Settings {
+    /// Sets how long dead jobs are kept, in milliseconds, whatever `retention_ms` is.
+    pub fn set_dead_retention_ms(&mut self, ms: u64) {
+        self.dead_retention_ms = Some(ms);
+        // This value would count as unset.
+        if ms == DEAD_RETENTION_MS && self.retention_ms != Retention::default() {
+            self.retention_ms.dead = ms;
+        }
+    }
+
+    /// Returns how long a queue that reports these settings keeps its dead jobs, in milliseconds.
+    pub fn kept_dead_ms(&self) -> u64 {
+        match self.dead_retention_ms {
+            Some(ms) if self.ages_dead_jobs() => ms,
+            _ => self.retention().dead,
+        }
+    }
+
+    /// Returns `dead_retention_ms`, unless it counts as unset.
+    pub(crate) fn own_dead_retention_ms(&self) -> Option<u64> {
+        self.dead_retention_ms.filter(|ms| *ms != DEAD_RETENTION_MS)
+    }
+
+    /// Returns the time after which a job in each final state is removed, or becomes aged.
+    pub(crate) fn retention(&self) -> Retention {
+        Retention {
+            dead: self
+                .own_dead_retention_ms()
+                .unwrap_or(self.retention_ms.dead),
+            ..self.retention_ms
+        }
+    }
+
+    /// Whether the queue sets no retention, so that dead jobs stay for [`DEAD_RETENTION_MS`] if there is room.
+    pub(crate) fn ages_dead_jobs(&self) -> bool {
+        self.own_dead_retention_ms().is_none() && self.retention_ms == Retention::default()
     }
 }
 

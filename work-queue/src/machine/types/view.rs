@@ -106,6 +106,16 @@ pub enum Rule {
     Resources,
     /// The workers that could run the job are quarantined.
     Quarantine,
+    /// The leader grants no leases, because the memory of the nodes is full.
+    Memory,
+    /// The leader grants no leases, because a disk is full.
+    Disk,
+    /// The queue has moved to another cluster, and is paused here.
+    Moved,
+    /// The jobs have died in other queues, and no worker has ever requested them.
+    DeadLetters,
+    /// A job that may crash its worker has its last attempt without other jobs.
+    Isolation,
 }
 
 /// The ID, queue and last error that a job had before it moved to another queue.
@@ -233,7 +243,7 @@ pub struct JobView {
     pub losses: u32,
     /// Number of releases.
     pub releases: u32,
-    /// The last attempts, oldest first.
+    /// The last attempts, oldest first. The leader removes them when memory runs low.
     pub attempts: Vec<Attempt>,
     /// Last progress report of the current attempt.
     pub progress: Option<Progress>,
@@ -259,9 +269,32 @@ pub struct JobView {
     /// Those of `payload`, `result` and `log_tail` that are empty here, because they are damaged and no member has a copy.
     #[serde(default)]
     pub lost_values: Vec<Arc<str>>,
+    /// Why the last attempt has failed, here or before the job moved, or why the job has died without one. Empty for a completed
+    /// job, and below machine level 4.
+    #[serde(default)]
+    pub last_error: Arc<str>,
+    /// The number of attempts that have begun, including those that `attempts` lacks. 0 below machine level 4.
+    #[serde(default)]
+    pub attempt_count: u32,
+    /// When a final job is removed at the latest, once no batch or run needs it. Absent below machine level 4.
+    pub removed_at: Option<LogTime>,
 }
 
 impl JobView {
+    /// Returns the error that explains the state of the job, at any machine level. It is empty if there is none.
+    pub fn error(&self) -> &str {
+        if self.state == State::Completed {
+            return "";
+        }
+        let attempts = self.attempts.iter().rev().map(|attempt| &attempt.error);
+        let origin = self.origin.iter().map(|origin| &origin.error);
+        let own = [&self.last_error, &self.dead_reason];
+        let mut errors = own.into_iter().chain(attempts).chain(origin);
+        errors
+            .find(|error| !error.is_empty())
+            .map_or("", |error| error)
+    }
+
     /// Whether [`Self::lost_values`] contains this name.
     pub fn has_lost(&self, name: &str) -> bool {
         self.lost_values.iter().any(|lost| &**lost == name)
@@ -337,6 +370,14 @@ pub struct QueueView {
     pub held_dead: u64,
     /// For a temporary queue: the time without a request for work after which it is removed.
     pub temporary_ms: Option<u64>,
+    /// When the next dead job is removed at the latest. Jobs that have moved, or that a batch or run needs, do not count. This and
+    /// the next two fields need machine level 4.
+    pub dead_removed_at: Option<LogTime>,
+    /// Whether a queue names this one as its `dead_letter`.
+    #[serde(default)]
+    pub is_dead_letter_queue: bool,
+    /// The cluster to which the queue has moved, until it is resumed here.
+    pub moved_to: Option<Arc<str>>,
 }
 
 /// State of a batch.

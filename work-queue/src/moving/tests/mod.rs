@@ -6,9 +6,8 @@ mod refusals;
 
 use super::*;
 use crate::machine::{
-    Command, Completion, Lease, LeaseRequest, Settings, Settle, Settlement, State,
+    Command, Completion, JobFilter, Lease, LeaseRequest, Settings, Settle, Settlement, State,
 };
-use crate::queue::JobFilter;
 use crate::service::RequestContext;
 use tempfile::TempDir;
 

@@ -247,6 +247,7 @@ fn redrive() -> impl Strategy<Value = Redrive> {
                 rate,
                 to: to.map(queue_name),
                 dry_run,
+                ..Redrive::default()
             },
         )
 }
