@@ -36,6 +36,7 @@ pub struct Redrive {
     /// See [`JobFilter::origin`]. Without `to`, it implies `to_origin`.
     pub origin: Option<Name>,
     /// Whether dead letters return to the queues in which they have died. Needs machine level 4.
+    #[serde(default)]
     pub to_origin: bool,
 }
 

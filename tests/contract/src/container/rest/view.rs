@@ -70,6 +70,10 @@ pub(super) struct QueueIn {
     pub(super) bytes: u64,
     pub(super) oldest_age_ms: u64,
     held_dead: u64,
+    dead_retention_ms: Option<u64>,
+    dead_removed_at: Option<String>,
+    is_dead_letter_queue: bool,
+    moved_to: Option<Arc<str>>,
     temporary_ms: Option<u64>,
     waiting: Vec<WaitingIn>,
 }
@@ -100,6 +104,7 @@ impl From<QueueIn> for QueueView {
                 max_bytes_per_key: queue.max_bytes_per_key,
                 quarantine: queue.quarantine,
                 speculation: queue.speculation,
+                dead_retention_ms: queue.dead_retention_ms,
                 added: quorate_core::next_level::Added(queue.added),
             }),
             paused: queue.paused,
@@ -110,6 +115,9 @@ impl From<QueueIn> for QueueView {
             draining: queue.draining,
             held_dead: queue.held_dead,
             temporary_ms: queue.temporary_ms,
+            dead_removed_at: queue.dead_removed_at.as_deref().map(instant),
+            is_dead_letter_queue: queue.is_dead_letter_queue,
+            moved_to: queue.moved_to,
         })
     }
 }
@@ -262,6 +270,9 @@ pub(super) struct JobIn {
     pub(super) failures: u32,
     pub(super) losses: u32,
     pub(super) releases: u32,
+    attempt_count: u32,
+    last_error: Arc<str>,
+    removed_at: Option<String>,
     pub(super) attempts: Vec<AttemptIn>,
     pub(super) progress: Option<ProgressIn>,
     pub(super) result: Option<Box<RawValue>>,
@@ -328,6 +339,9 @@ impl From<JobIn> for JobView {
                 .shared(),
             }),
             enqueued: instant(&job.enqueued_at),
+            attempt_count: job.attempt_count,
+            last_error: job.last_error,
+            removed_at: job.removed_at.as_deref().map(instant),
             finished: job.finished_at.as_deref().map(instant),
             ready_at: job.ready_at.as_deref().map(instant),
             failures: job.failures,
