@@ -302,7 +302,10 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'quorate_metrics_aggregated{job="bad"}', values: 1x60 }
+      - { series: 'quorate_queue_aggregated_queues{job="bad",state="active"}', values: 2x60 }
       - { series: 'quorate_metrics_aggregated{job="good"}', values: 0x60 }
+      - { series: 'quorate_metrics_aggregated{job="idle"}', values: 1x60 }
+      - { series: 'quorate_queue_aggregated_queues{job="idle",state="active"}', values: 0x60 }
     alert_rule_test:
       - alertname: QuorateMetricsAggregated
         eval_time: 30m
@@ -310,7 +313,7 @@ tests:
           - exp_labels: { severity: warning, job: bad }
             exp_annotations:
               summary: "bad has too many objects for separate metrics"
-              description: "Alerts and autoscalers no longer see single objects. Raise QUORATE_METRICS_OBJECTS_MAX."
+              description: "Alerts and autoscalers see some objects only as the sum `*`. Raise QUORATE_METRICS_OBJECTS_MAX."
   - interval: 1m
     input_series:
       - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 0+60x60 }
@@ -335,7 +338,7 @@ tests:
           - exp_labels: { severity: critical, job: bad, queue: q }
             exp_annotations:
               summary: "No job of queue q starts"
-              description: "Run `quorate why q`."
+              description: "Run `quorate why 'q'`."
   # The jobs die at their deadlines before they are old.
   - interval: 1m
     input_series:
@@ -356,7 +359,7 @@ tests:
           - exp_labels: { severity: critical, job: bad, queue: q }
             exp_annotations:
               summary: "No job of queue q starts"
-              description: "Run `quorate why q`."
+              description: "Run `quorate why 'q'`."
   - interval: 1m
     input_series:
       - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 1000x60 }
@@ -368,7 +371,113 @@ tests:
           - exp_labels: { severity: warning, job: bad, queue: q }
             exp_annotations:
               summary: "Jobs of queue q wait for more than 15 minutes"
-              description: "Add workers, or run `quorate why q`."
+              description: "Add workers, or run `quorate why 'q'`."
+  # Each of these backlogs has its own alert, and more workers would not help.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 1000+60x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="q",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="bad",queue="q"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="bad",queue="q",reason="memory"}', values: 1x60 }
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="r",state="ready"}', values: 1000+60x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="r",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="bad",queue="r"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="bad",queue="r",reason="disk"}', values: 1x60 }
+    alert_rule_test:
+      - alertname: QuorateLeasesRefused
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad, reason: memory }
+            exp_annotations:
+              summary: "bad starts no jobs, because its memory is full"
+              description: "More workers do not help. Run `quorate doctor`, and give the replicas more memory."
+          - exp_labels: { severity: critical, job: bad, reason: disk }
+            exp_annotations:
+              summary: "bad starts no jobs, because its disk is full"
+              description: "More workers do not help. Run `quorate doctor`, and give the replicas more disk."
+      - alertname: QuorateQueueStuck
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: QuorateQueueFallsBehind
+        eval_time: 30m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 1000+60x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="q",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="bad",queue="q"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="bad",queue="q",reason="dead_letters"}', values: 1x60 }
+      - { series: 'quorate_queue_waiting{job="good",queue="q",reason="dead_letters"}', values: 1x10 0x50 }
+    alert_rule_test:
+      - alertname: QuorateDeadLettersWait
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, queue: q }
+            exp_annotations:
+              summary: "Dead letters wait in queue q"
+              description: "Run `quorate queue causes 'q'`, then return them to their queues or cancel them."
+      - alertname: QuorateQueueStuck
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: QuorateQueueFallsBehind
+        eval_time: 30m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 1000+60x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="q",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="bad",queue="q"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="bad",queue="q",reason="moved"}', values: 1x60 }
+      - { series: 'quorate_queue_finished_total{job="bad",queue="q",state="cancelled"}', values: 0+100x5 500x55 }
+      - { series: 'quorate_queue_waiting{job="bad",queue="*",reason="moved"}', values: 1x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="*",state="leased"}', values: 3x60 }
+      - { series: 'quorate_queue_finished_total{job="bad",queue="*",state="cancelled"}', values: 0+1x60 }
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="good",queue="copying",state="ready"}', values: 1000+60x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="copying",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="copying"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="good",queue="copying",reason="moved"}', values: 1x60 }
+      - { series: 'quorate_queue_finished_total{job="good",queue="copying",state="cancelled"}', values: 0+100x60 }
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="good",queue="running",state="ready"}', values: 1000+60x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="running",state="leased"}', values: 1x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="running"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="good",queue="running",reason="moved"}', values: 1x60 }
+    alert_rule_test:
+      - alertname: QuorateJobsInMovedQueue
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad, queue: q }
+            exp_annotations:
+              summary: "Jobs wait in queue q, which has moved to another cluster"
+              description: "They do not run here. Switch their producer, and repeat `quorate queue move 'q'`."
+          - exp_labels: { severity: critical, job: bad, queue: "*" }
+            exp_annotations:
+              summary: "Jobs wait in queue *, which has moved to another cluster"
+              description: "They do not run here. Switch their producer, and repeat `quorate queue move '*'`."
+      - alertname: QuorateQueueStuck
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: QuorateQueueFallsBehind
+        eval_time: 30m
+        exp_alerts: []
+  # Dead letters in the sum neither hide the backlog of another queue, nor count as one.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="*",state="ready"}', values: 1000+60x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="*",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="bad",queue="*"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="bad",queue="*",reason="dead_letters"}', values: 1x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="*",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="*"}', values: 7x60 }
+      - { series: 'quorate_queue_waiting{job="good",queue="*",reason="dead_letters"}', values: 1x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="*",state="ready"}', values: 6x60 }
+    alert_rule_test:
+      - alertname: QuorateQueueStuck
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad, queue: "*" }
+            exp_annotations:
+              summary: "No job of queue * starts"
+              description: "Run `quorate why '*'`."
   - interval: 1m
     input_series:
       - { series: 'quorate_queue_limit_used_ratio{job="bad",queue="q",limit="max_jobs"}', values: 0.9x60 }
@@ -392,7 +501,7 @@ tests:
           - exp_labels: { severity: warning, job: bad, queue: q }
             exp_annotations:
               summary: "Jobs of queue q have died"
-              description: "Read their errors, then run `quorate queue redrive q`."
+              description: "Run `quorate queue causes 'q'`, or that command for its dead-letter queue."
   - interval: 1m
     input_series:
       - { series: 'quorate_queue_attempts_total{job="bad",queue="q",outcome="lost"}', values: 0+5x60 }
@@ -406,7 +515,7 @@ tests:
           - exp_labels: { severity: warning, job: bad, queue: q }
             exp_annotations:
               summary: "More than a quarter of the attempts in queue q fail"
-              description: "Read the errors of the jobs, and check the workers."
+              description: "Run `quorate queue causes 'q'`, and check the workers."
   - interval: 1m
     input_series:
       - { series: 'quorate_election_terms_total{job="bad",election="e"}', values: 0+1x60 }

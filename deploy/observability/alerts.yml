@@ -169,42 +169,73 @@ groups:
         annotations:
           summary: "{{ $labels.job }} cannot use a changed file"
           description: "The previous content stays in use. The log has the reason."
+      # Idle queues need no series of their own.
       - alert: QuorateMetricsAggregated
-        expr: max by (job) (quorate_metrics_aggregated) == 1
+        expr: |
+          max by (job) (
+            quorate_metrics_aggregated
+            unless ignoring (state) quorate_queue_aggregated_queues{state="active"} == 0
+          ) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has too many objects for separate metrics"
-          description: "Alerts and autoscalers no longer see single objects. Raise QUORATE_METRICS_OBJECTS_MAX."
+          description: "Alerts and autoscalers see some objects only as the sum `*`. Raise QUORATE_METRICS_OBJECTS_MAX."
   - name: quorate-work-queue
     rules:
       - alert: QuorateQueueStuck
         # Jobs with short deadlines never become old, so it also counts if some job was ready all the time.
+        # The queue `*` is a sum, whose age leaves out paused queues and dead letters.
         expr: |
           (
             max by (job, queue) (quorate_queue_oldest_job_age_seconds{state="ready"}) > 5 * 60
             or (
-              min by (job, queue) (min_over_time(quorate_queue_jobs{state="ready"}[5m])) > 0
+              min by (job, queue) (min_over_time(quorate_queue_jobs{queue!="*",state="ready"}[5m])) > 0
               and max by (job, queue) (quorate_queue_jobs{state="ready"} offset 5m) > 0
             )
           )
           and sum by (job, queue) (increase(quorate_queue_leases_total[5m])) == 0
           and max by (job, queue) (quorate_queue_jobs{state="leased"}) == 0
-          unless max by (job, queue) (quorate_queue_waiting{reason=~"paused|rate"}) == 1
+          unless max by (job, queue) (quorate_queue_waiting{queue!="*",reason=~"paused|moved|rate|dead_letters|memory|disk"}) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "No job of queue {{ $labels.queue }} starts"
-          description: "Run `quorate why {{ $labels.queue }}`."
+          description: "Run `quorate why '{{ $labels.queue }}'`."
       - alert: QuorateQueueFallsBehind
         expr: |
           max by (job, queue) (quorate_queue_oldest_job_age_seconds{state="ready"}) > 15 * 60
-          unless max by (job, queue) (quorate_queue_waiting{reason="paused"}) == 1
+          unless max by (job, queue) (quorate_queue_waiting{queue!="*",reason=~"paused|moved|dead_letters|memory|disk"}) == 1
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "Jobs of queue {{ $labels.queue }} wait for more than 15 minutes"
-          description: "Add workers, or run `quorate why {{ $labels.queue }}`."
+          description: "Add workers, or run `quorate why '{{ $labels.queue }}'`."
+      - alert: QuorateLeasesRefused
+        expr: max by (job, reason) (quorate_queue_waiting{reason=~"memory|disk"}) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} starts no jobs, because its {{ $labels.reason }} is full"
+          description: "More workers do not help. Run `quorate doctor`, and give the replicas more {{ $labels.reason }}."
+      # A move waits for the running jobs, and cancels each job that it has copied. The sum `*` leaves out such queues.
+      - alert: QuorateJobsInMovedQueue
+        expr: |
+          max by (job, queue) (quorate_queue_waiting{reason="moved"}) == 1
+          unless sum by (job, queue) (increase(quorate_queue_finished_total{queue!="*",state="cancelled"}[5m])) > 0
+          unless max by (job, queue) (quorate_queue_jobs{queue!="*",state="leased"}) > 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "Jobs wait in queue {{ $labels.queue }}, which has moved to another cluster"
+          description: "They do not run here. Switch their producer, and repeat `quorate queue move '{{ $labels.queue }}'`."
+      - alert: QuorateDeadLettersWait
+        expr: max by (job, queue) (quorate_queue_waiting{reason="dead_letters"}) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Dead letters wait in queue {{ $labels.queue }}"
+          description: "Run `quorate queue causes '{{ $labels.queue }}'`, then return them to their queues or cancel them."
       - alert: QuorateQueueNearlyFull
         expr: max by (job, queue, limit) (quorate_queue_limit_used_ratio{limit!="concurrency"}) > 0.8
         for: 5m
@@ -217,7 +248,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Jobs of queue {{ $labels.queue }} have died"
-          description: "Read their errors, then run `quorate queue redrive {{ $labels.queue }}`."
+          description: "Run `quorate queue causes '{{ $labels.queue }}'`, or that command for its dead-letter queue."
       - alert: QuorateAttemptsFail
         expr: |
           sum by (job, queue) (rate(quorate_queue_attempts_total{outcome=~"failed|lost|stalled"}[5m]))
@@ -226,7 +257,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "More than a quarter of the attempts in queue {{ $labels.queue }} fail"
-          description: "Read the errors of the jobs, and check the workers."
+          description: "Run `quorate queue causes '{{ $labels.queue }}'`, and check the workers."
   - name: quorate-leader-election
     rules:
       - alert: QuorateElectionFlaps
