@@ -32,6 +32,7 @@ django.setup()
 
 from django_shop import settings, tasks
 
+from quorate.django._jobs import result_of
 from quorate.django._tasks import InvalidTask, TaskResultDoesNotExist, signals, task_backends
 
 PATH = os.pathsep.join([str(Path(__file__).resolve().parent), str(Path(quorate.__file__).resolve().parents[1])])
@@ -259,6 +260,10 @@ class WorkerTest(DjangoTest):
         )
         result = finished(tasks.fail.enqueue(*["stock"] * 4))
         self.assertEqual((result.status, classes(result)), ("FAILED", [tasks.OutOfStock] * 3))
+        details = queue.status(result.id).details
+        self.assertEqual(len({attempt["error"] for attempt in details["attempts"]}), 1, "the attempts have one cause")
+        shortened = result_of(tasks.fail, {**details, "attempts": []})
+        self.assertEqual((shortened.attempts, classes(shortened)[-1]), (3, tasks.OutOfStock))
         queue.retry(result.id)
         self.assertEqual((finished(result).status, result.attempts), ("SUCCESSFUL", 5))
         self.assertEqual(classes(finished(tasks.fail.enqueue("dead"))), [quorate.Dead])

@@ -53,7 +53,9 @@ class DocsTest(Test):
         self.assertEqual(long_job.finish(), "page 1\npage 2\npage 3\n3 pages\n")
         self.assertEqual(reliable[0].finish(), reliable[1].finish())
         worker.finish()
-        self.assertEqual(self.python("operate.py", **env).finish(), "{} the payload has no name\n1 retried\n")
+        self.assertEqual(
+            self.python("operate.py", **env).finish(), "1 failed: the payload has no name\n{}\n1 retried\n"
+        )
 
     def test_asyncio_batches_files_hooks_and_schedules(self) -> None:
         self.write_examples(*PACKAGE)

@@ -2,6 +2,7 @@
 
 from ._async_queue import AsyncQueue
 from ._blobs import Blob
+from ._causes import Cause, Causes
 from ._election import AsyncElection, Election, Leader
 from ._errors import (
     Cancelled,
@@ -17,6 +18,7 @@ from ._errors import (
     Unavailable,
 )
 from ._fanout import Answer, AsyncFanOut, FanOut, InsufficientShards, MissingShard
+from ._filter import JobFilter
 from ._guard import AsyncGuard, Guard
 from ._hooks import Enqueue, Hook
 from ._job import AsyncJob, BaseJob, Job
@@ -38,6 +40,8 @@ __all__ = [
     "BatchStatus",
     "Blob",
     "Cancelled",
+    "Cause",
+    "Causes",
     "Dead",
     "Election",
     "Enqueue",
@@ -47,6 +51,7 @@ __all__ = [
     "InsufficientShards",
     "Job",
     "JobFailed",
+    "JobFilter",
     "JobOptions",
     "JobStatus",
     "Leader",

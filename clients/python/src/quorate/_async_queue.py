@@ -6,9 +6,11 @@ from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from . import _batches, _blobs, _jobs, _settings
+from . import _batches, _blobs, _causes, _filter, _jobs, _settings
 from ._base_queue import BaseQueue
 from ._blobs import Blob, File
+from ._causes import Causes
+from ._filter import JobFilter
 from ._io import ON_LOOP
 from ._options import JobOptions, Schedule, new_job
 from ._settings import QueueSettings
@@ -68,8 +70,11 @@ class AsyncQueue(BaseQueue):
     def results(self, batch_id: str, result_type: Any = Any) -> AsyncIterator[BatchResult]:
         return batch_results(self._client, batch_id, result_type)
 
-    def jobs(self, state: State | None = None, *, label: str | None = None) -> AsyncIterator[JobStatus]:
-        return _jobs.jobs(self._client, self.name, state, label)
+    def jobs(self, state: State | None = None, **filters: Unpack[JobFilter]) -> AsyncIterator[JobStatus]:
+        return _filter.jobs(self._client, self.name, state, _filter.members(filters))
+
+    async def causes(self) -> Causes:
+        return await _causes.causes(self._client, self.name)
 
     async def retry(self, job_id: str) -> None:
         await _jobs.control(self._client, job_id, "retry")
@@ -79,17 +84,29 @@ class AsyncQueue(BaseQueue):
 
     async def redrive(
         self,
+        state: State | None = None,
         *,
-        error_contains: str | None = None,
-        label: str | None = None,
         older_than: Duration = 0,
         limit: int | None = None,
         rate: int | None = None,
         to: str | None = None,
+        to_origin: bool = False,
+        **filters: Unpack[JobFilter],
     ) -> int:
-        return await _settings.redrive(
-            self._client, self.name, limit, older_than, error_contains=error_contains, label=label, rate=rate, to=to
+        return await _filter.redrive(
+            self._client,
+            self.name,
+            state,
+            filters,
+            older_than=older_than,
+            limit=limit,
+            rate=rate,
+            to=to,
+            to_origin=to_origin,
         )
+
+    async def cancel_jobs(self, state: State | None = None, **filters: Unpack[JobFilter]) -> int:
+        return await _filter.cancel(self._client, self.name, state, filters)
 
     async def info(self) -> QueueStatus:
         return await _settings.info(self._client, self.name)

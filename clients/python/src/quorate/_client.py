@@ -30,6 +30,8 @@ KEY_MARGIN = 30.0
 RENEWAL_TIMEOUT_MIN = 1.0
 # The time for the response to a long poll that ends with the timeout of its caller.
 OVERTIME = 0.25
+# The additional time for a request that searches jobs. A server ends a page after about 3 s.
+SEARCH_SECONDS = 5.0
 # The limits of the pause between two rounds over all servers.
 PAUSE_MIN, PAUSE_MAX = 0.05, 1.0
 
@@ -184,21 +186,29 @@ class Client:
         """Sends a request that must take effect at most once."""
         return (await self.call(method, path, {} if body is None else body, key=new_key())).body
 
-    async def items(self, path: str, may_be_absent: bool = False, **filters: str | None) -> AsyncIterator[Any]:
+    async def items(
+        self, path: str, may_be_absent: bool = False, is_search: bool = False, **filters: str | None
+    ) -> AsyncIterator[Any]:
         """Yields the items of all pages of a list."""
         query = {"page_size": "1000"} | {name: value for name, value in filters.items() if value is not None}
+        async for page in self.pages(path, query, may_be_absent, is_search):
+            for item in page["items"]:
+                yield item
+
+    async def pages(self, path: str, query: dict[str, str], may_be_absent: bool, is_search: bool) -> AsyncIterator[Any]:
+        """Yields all pages. Only the token shows the end, because a page of a search can be short or empty."""
+        wait = SEARCH_SECONDS if is_search else 0.0
         while True:
             try:
-                page = await self.get(f"{path}?{urlencode(query, quote_via=quote)}")
+                page = (await self.call("GET", f"{path}?{urlencode(query, quote_via=quote)}", wait=wait)).body
             except NotFound as error:
                 if may_be_absent and not isinstance(error, WrongServer):
                     return
                 raise
-            for item in page["items"]:
-                yield item
+            yield page
             if not page["next_page_token"]:
                 return
-            query["page_token"] = page["next_page_token"]
+            query = query | {"page_token": page["next_page_token"]}
 
     def _decode(self, server: int, path: str, status: int, text: bytes) -> Any:
         try:

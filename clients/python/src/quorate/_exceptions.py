@@ -6,6 +6,7 @@ import sys
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import dropwhile
 
 from ._attempt import ERROR_BYTES, RELEASE, Outcome, limited
 from ._client import log
@@ -18,6 +19,10 @@ from ._time import now
 _GROUP_NAME = "BaseExceptionGroup"
 
 Verdict = Dead | Cancelled | Retry
+
+
+class Summarized(Exception):
+    """An ordinary failure whose text already begins with the type of the exception that has caused it."""
 
 
 def verdict_now(error: BaseException, lease: Lease[CancelReason], is_stopping: bool) -> Verdict | None:
@@ -94,11 +99,21 @@ def failure(error: BaseException, **fields: object) -> Outcome:
     error = original(error)
     summary = type(error).__name__
     with suppress(BaseException):
-        if isinstance(error, (Dead, Retry)):
-            summary = text_of(error)
+        if isinstance(error, (Dead, Retry, Summarized)):
+            summary = text_of(error) or (_summary(error.__cause__) if error.__cause__ else "")
         else:
-            summary = "\n".join("".join(traceback.format_exception_only(it)).strip() for it in _leaves(error))
+            summary = _summary(error)
     return Outcome.of("fail", error=limited(summary), log_tail=trace_of(error)[-2 * ERROR_BYTES :], **fields)
+
+
+def _summary(error: BaseException) -> str:
+    """Begins with the type and the message, by which the cluster groups failed jobs."""
+    texts = []
+    for member in _leaves(error):
+        lines = traceback.format_exception_only(member)
+        # The indented lines before a `SyntaxError` show its place.
+        texts.append("".join(dropwhile(lambda line: line.startswith(" "), lines)).strip())
+    return "\n".join(texts)
 
 
 def original(error: BaseException) -> BaseException:

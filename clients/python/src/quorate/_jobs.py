@@ -1,7 +1,7 @@
 """The requests of a producer about jobs."""
 
 import math
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import Any
 
@@ -73,11 +73,6 @@ async def status(client: Client, job_id: str) -> JobStatus:
 
 async def outputs(client: Client, job_id: str) -> list[Blob]:
     return await _blobs.expand(client, blobs_of((await client.get(f"jobs/{segment(job_id)}"))["outputs"]))
-
-
-async def jobs(client: Client, queue: str, state: str | None, label: str | None) -> AsyncIterator[JobStatus]:
-    async for job in client.items(f"queues/{segment(queue)}/jobs", may_be_absent=True, state=state, label=label):
-        yield await with_payload(client, job)
 
 
 async def control(client: Client, job_id: str, action: str) -> None:

@@ -6,9 +6,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from . import _batches, _blobs, _jobs, _settings
+from . import _batches, _blobs, _causes, _filter, _jobs, _settings
 from ._base_queue import BaseQueue
 from ._blobs import Blob, File
+from ._causes import Causes
+from ._filter import JobFilter
 from ._io import iterate, run
 from ._options import JobOptions, Schedule, new_job
 from ._settings import QueueSettings
@@ -88,9 +90,13 @@ class Queue(BaseQueue):
         """Yields the jobs of a batch in their order, with the results of those that are completed."""
         return iterate(batch_results(self._client, batch_id, result_type))
 
-    def jobs(self, state: State | None = None, *, label: str | None = None) -> Iterator[JobStatus]:
-        """Yields the stored jobs, oldest first. `label` has the form `key=value`."""
-        return iterate(_jobs.jobs(self._client, self.name, state, label))
+    def jobs(self, state: State | None = None, **filters: Unpack[JobFilter]) -> Iterator[JobStatus]:
+        """Yields all stored jobs that match, oldest first. `JobFilter` lists the filters."""
+        return iterate(_filter.jobs(self._client, self.name, state, _filter.members(filters)))
+
+    def causes(self) -> Causes:
+        """Groups the dead jobs, the retrying jobs and the dead letters of this queue by their errors."""
+        return run(_causes.causes(self._client, self.name))
 
     def retry(self, job_id: str) -> None:
         """Makes a dead or delayed job ready now, and resets its attempts."""
@@ -102,20 +108,38 @@ class Queue(BaseQueue):
 
     def redrive(
         self,
+        state: State | None = None,
         *,
-        error_contains: str | None = None,
-        label: str | None = None,
         older_than: Duration = 0,
         limit: int | None = None,
         rate: int | None = None,
         to: str | None = None,
+        to_origin: bool = False,
+        **filters: Unpack[JobFilter],
     ) -> int:
-        """Retries the dead jobs that match, `rate` in each second, or moves them `to` a queue. Returns their number."""
+        """Retries the jobs that match, `rate` in each second, or moves them `to` a queue. Returns their number.
+
+        Without a `state`, it selects dead jobs. With `cause`, `payload_contains`, `origin` or `to_origin`, it also
+        selects retrying jobs and dead letters. `to_origin` returns each dead letter to the queue from which it came,
+        and so does `origin` without `to`.
+        """
         return run(
-            _settings.redrive(
-                self._client, self.name, limit, older_than, error_contains=error_contains, label=label, rate=rate, to=to
+            _filter.redrive(
+                self._client,
+                self.name,
+                state,
+                filters,
+                older_than=older_than,
+                limit=limit,
+                rate=rate,
+                to=to,
+                to_origin=to_origin,
             )
         )
+
+    def cancel_jobs(self, state: State | None = None, **filters: Unpack[JobFilter]) -> int:
+        """Cancels the jobs that `jobs` yields for these arguments, unless they are completed. Returns their number."""
+        return run(_filter.cancel(self._client, self.name, state, filters))
 
     def info(self) -> QueueStatus:
         """Returns the counts and the settings of the queue. Raises `NotFound` before its first use."""

@@ -7,9 +7,12 @@ from ._client import Client, segment
 from ._errors import NotFound
 from ._options import Schedule
 from ._status import QueueStatus
-from ._time import Duration, milliseconds
+from ._time import Duration, milliseconds, parse_instant
 
-_DURATIONS = ("lease", "stall", "timeout", "retention", "ageing")
+_DURATIONS = ("lease", "stall", "timeout", "retention", "dead_retention", "ageing")
+_DAY_MS = 86_400_000
+# The server takes this `dead_retention_ms` for unset, so that it applies only while `retention_ms` is one day.
+_DEAD_RETENTION_UNSET_MS = 14 * _DAY_MS
 
 
 class QueueSettings(TypedDict, total=False):
@@ -22,6 +25,8 @@ class QueueSettings(TypedDict, total=False):
     backoff: tuple[Duration, Duration]
     """The first and the longest delay after a failed attempt."""
     retention: Duration | Mapping[Literal["completed", "dead", "cancelled"], Duration]
+    dead_retention: Duration | None
+    """The time for which dead jobs stay, in place of `retention`. None restores the default."""
     max_jobs: int
     max_bytes: int
     order: Literal["fifo", "deadline"]
@@ -43,6 +48,8 @@ def _field(name: str, value: Any) -> tuple[str, object]:
         if not isinstance(value, (tuple, list)) or len(value) != 2:
             raise TypeError("the backoff is no pair; pass the first and the longest delay, such as (1, 300)")
         return name, {"initial_ms": milliseconds(value[0], name), "max_ms": milliseconds(value[1], name)}
+    if name == "dead_retention" and value is None:
+        return "dead_retention_ms", None
     if name not in _DURATIONS:
         return name, value
     if isinstance(value, Mapping):
@@ -54,7 +61,16 @@ async def info(client: Client, queue: str) -> QueueStatus:
     found = await client.get(f"queues/{segment(queue)}")
     known = QueueSettings.__optional_keys__
     settings = {name: value for name, value in found.items() if name.removesuffix("_ms") in known}
-    return QueueStatus(found["paused"], found["counts"], [rule["detail"] for rule in found["waiting"]], settings)
+    removed_at = found.get("dead_removed_at")
+    return QueueStatus(
+        paused=found["paused"],
+        counts=found["counts"],
+        waiting=[rule["detail"] for rule in found["waiting"]],
+        settings=settings,
+        dead_removed_at=parse_instant(removed_at) if removed_at else None,
+        is_dead_letter_queue=found.get("is_dead_letter_queue", False),
+        moved_to=found.get("moved_to"),
+    )
 
 
 async def configure(client: Client, queue: str, changes: QueueSettings) -> None:
@@ -64,11 +80,25 @@ async def configure(client: Client, queue: str, changes: QueueSettings) -> None:
         settings = (await info(client, queue)).settings
     except NotFound:
         settings = {}
-    retention, stored = fields.get("retention_ms"), settings.get("retention_ms")
-    if isinstance(retention, dict) and stored:
-        states = stored if isinstance(stored, dict) else dict.fromkeys(("completed", "dead", "cancelled"), stored)
-        fields["retention_ms"] = states | retention
-    await client.change("PUT", f"queues/{segment(queue)}", settings | fields)
+    await client.change("PUT", f"queues/{segment(queue)}", settings | fields | _retentions(settings, fields))
+
+
+def _retentions(stored: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the two settings of retention, as far as they must differ from the changes for these to take effect."""
+    fields: dict[str, Any] = {}
+    old = stored.get("retention_ms", _DAY_MS)
+    retention = changes.get("retention_ms", old)
+    if isinstance(changes.get("retention_ms"), dict):
+        if "dead" in retention and stored.get("dead_retention_ms") and "dead_retention_ms" not in changes:
+            fields["dead_retention_ms"] = None
+        retention = fields["retention_ms"] = _by_state(old) | retention
+    if changes.get("dead_retention_ms") == _DEAD_RETENTION_UNSET_MS and _by_state(retention) != _by_state(_DAY_MS):
+        fields["retention_ms"] = _by_state(retention) | {"dead": _DEAD_RETENTION_UNSET_MS}
+    return fields
+
+
+def _by_state(retention: int | dict[str, int]) -> dict[str, int]:
+    return retention if isinstance(retention, dict) else dict.fromkeys(("completed", "dead", "cancelled"), retention)
 
 
 async def control(client: Client, queue: str, action: str) -> Any:
@@ -77,19 +107,6 @@ async def control(client: Client, queue: str, action: str) -> Any:
 
 async def purge(client: Client, queue: str) -> int:
     return int((await control(client, queue, "purge"))["count"])
-
-
-async def redrive(
-    client: Client, queue: str, limit: int | None, older_than: Duration, **filters: str | int | None
-) -> int:
-    request, total = filters | {"older_than_ms": milliseconds(older_than, "age"), "page_token": ""}, 0
-    while limit is None or total < limit:
-        request["max"] = None if limit is None else limit - total
-        page = await client.change("POST", f"queues/{segment(queue)}/redrive", request)
-        total, request["page_token"] = total + page["count"], page["next_page_token"]
-        if not page["next_page_token"]:
-            break
-    return total
 
 
 async def set_schedule(client: Client, queue: str, schedule: Schedule) -> None:

@@ -3,6 +3,7 @@
 import logging
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Literal
 
 from . import _blobs
@@ -10,6 +11,7 @@ from ._blobs import Blob, blobs_of
 from ._client import Client, segment
 from ._errors import QuorateError, Rejected
 from ._json import to_json, unpack
+from ._time import parse_instant
 from ._typed import Mismatch, Reader, reader
 
 State = Literal["blocked", "delayed", "ready", "leased", "completed", "dead", "cancelled"]
@@ -34,7 +36,7 @@ class JobStatus:
     result: Any
     """The result of a completed job, and otherwise None."""
     error: str
-    """The error of the last attempt that reported one, or the reason why the job is dead. Empty if there is none."""
+    """The error of the last attempt that reported one, or why the job is dead or a dead letter. It can be empty."""
     attempts: int
     """The number of attempts that have begun."""
     progress: Progress | None
@@ -44,7 +46,7 @@ class JobStatus:
     # These are no fields, so that they affect neither comparisons nor `asdict`.
     @property
     def details(self) -> Mapping[str, Any]:
-        """The job as the API returns it, with all times and attempts."""
+        """The job as the API returns it, with all times. Its `attempts` can lack some, or all."""
         details: Mapping[str, Any] = self.__dict__.get("details", {})
         return details
 
@@ -68,6 +70,25 @@ class JobStatus:
     def labels(self) -> dict[str, str]:
         return dict(self.details.get("labels", {}))
 
+    @property
+    def origin(self) -> str | None:
+        """The queue from which the job has moved here, for example as a dead letter."""
+        origin = self.details.get("origin")
+        return str(origin["queue"]) if origin else None
+
+    @property
+    def removed_at(self) -> datetime | None:
+        """The time at which the cluster deletes a final job."""
+        text = self.details.get("removed_at")
+        return parse_instant(text) if text else None
+
+
+def _error(job: Mapping[str, Any]) -> str:
+    """`last_error` outlasts the attempts, but needs machine level 4."""
+    recorded = (attempt["error"] for attempt in reversed(job["attempts"]))
+    errors = *recorded, job.get("last_error"), job["dead_reason"], (job.get("origin") or {}).get("error")
+    return next(filter(None, errors), "")
+
 
 def _lost(value: str, job_id: str) -> str:
     return f"the {value} of job {job_id} is lost, because the cluster has no intact copy; enqueue the job again"
@@ -75,13 +96,12 @@ def _lost(value: str, job_id: str) -> str:
 
 async def job_status(client: Client, job: Mapping[str, Any]) -> JobStatus:
     attempts, progress = job["attempts"], job["progress"]
-    errors = (attempt["error"] for attempt in reversed(attempts) if attempt["error"])
     status = JobStatus(
         id=job["id"],
         state=job["state"],
         result=await _blobs.value(client, "result", job, blobs_of(job["outputs"])),
-        error=next(errors, job["dead_reason"]),
-        attempts=attempts[-1]["number"] if attempts else 0,
+        error=_error(job),
+        attempts=job.get("attempt_count") or (attempts[-1]["number"] if attempts else 0),
         progress=progress and Progress(progress["done"], progress["total"], progress["unit"], progress["message"]),
         waiting=[rule["detail"] for rule in job["waiting"]],
     )
@@ -138,6 +158,11 @@ class QueueStatus:
     """The reasons why no job starts."""
     settings: dict[str, Any]
     """The settings as the API names them, with durations in milliseconds."""
+    dead_removed_at: datetime | None = None
+    """The time at which the cluster deletes the next dead job."""
+    is_dead_letter_queue: bool = False
+    moved_to: str | None = None
+    """The cluster to which `quorate queue move` has moved the queue. Jobs that are enqueued here do not run."""
 
 
 async def batch_results(client: Client, batch_id: str, result_type: Any) -> AsyncIterator[BatchResult]:

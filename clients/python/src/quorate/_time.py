@@ -40,6 +40,11 @@ def end_of(timeout: Duration | None) -> float:
     return math.inf if timeout is None else now() + seconds(timeout, "timeout")
 
 
+def parse_instant(text: str) -> datetime:
+    """Reads a time of the API. Python 3.10 does not read its Z."""
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
 def instant(moment: datetime, name: str) -> str:
     """Returns a time in RFC 3339."""
     if not isinstance(moment, datetime):

@@ -14,7 +14,7 @@ from django.conf import settings
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
-from .._exceptions import text_of
+from .._exceptions import Summarized, text_of
 from .._handler import NO_INPUTS
 from ._tasks import InvalidTask, Task, TaskError, TaskResult, TaskResultStatus
 
@@ -25,6 +25,8 @@ PRIORITY_DEFAULT, PRIORITY_LAST = 8, 15
 NOT_STARTED = "the task has not started: "
 # The error of an attempt shares its space with the traceback, which repeats it.
 SUMMARY_MAX = 300
+# The number of attempts that the cluster stores for a job, unless its memory is short.
+HISTORY_MAX = 20
 
 _FIELDS = {"task": str, "args": list, "kwargs": dict, "queue_name": str, "priority": int, "run_after": str}
 _STATUS = {"leased": "RUNNING", "completed": "SUCCESSFUL", "dead": "FAILED", "cancelled": "FAILED"}
@@ -35,10 +37,11 @@ class UnknownTask(Exception):
     """This process cannot import the task, but one with other code may."""
 
 
-class AttemptFailed(Exception):
+class AttemptFailed(Summarized):
     """Ends an attempt after which the task runs again. Its cause is the exception of the task."""
 
 
+# Workers up to version 0.1.2 put the name of `AttemptFailed` first.
 _SUMMARY = re.compile(rf"(?:{re.escape(__name__)}\.{AttemptFailed.__name__}: )?(\w+(?:\.[\w<>]+)+)(: |$)")
 
 
@@ -111,10 +114,11 @@ def result_of(task: "Task[..., Any]", job: Mapping[str, Any], value: object = No
     """`job` is in the form of the API. Its payload must have passed `task_of`."""
     payload, status = job["payload"], _STATUS.get(job["state"], "READY")
     not_run = NOT_STARTED, NO_INPUTS
-    runs = [it for it in job["attempts"] if it["outcome"] != "unclaimed" and not it["error"].startswith(not_run)]
+    attempts = _attempts(job)
+    runs = [it for it in attempts if it["outcome"] != "unclaimed" and not it["error"].startswith(not_run)]
     failures = [it for it in runs if it["outcome"] in ("failed", "stalled")]
     errors = [_error(it) for it in failures]
-    has_died_from_failure = job["state"] == "dead" and failures and failures[-1] is job["attempts"][-1]
+    has_died_from_failure = job["state"] == "dead" and failures and failures[-1] is attempts[-1]
     if status == "FAILED" and not has_died_from_failure:
         errors.append(_other_error(job["dead_reason"] or "the job was cancelled"))
     result: TaskResult[Any] = TaskResult(
@@ -133,6 +137,20 @@ def result_of(task: "Task[..., Any]", job: Mapping[str, Any], value: object = No
     )
     update(result, _return_value=value)
     return result
+
+
+def _attempts(job: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Returns the history of a job, with a stand-in for each failure that the cluster has dropped to free memory."""
+    stored: list[Mapping[str, Any]] = job["attempts"]
+    dropped = min(job.get("attempt_count", 0), HISTORY_MAX) - len(stored)
+    if dropped <= 0:
+        return stored
+    stored_failures = sum(attempt["outcome"] in ("failed", "stalled") for attempt in stored)
+    unknown = {"worker": "", "started_at": None, "outcome": "failed", "error": "", "log_tail": ""}
+    stand_ins = [unknown] * min(dropped, job["failures"] - stored_failures)
+    if stand_ins and not any(attempt["error"] for attempt in stored):
+        stand_ins[-1] = unknown | {"error": job["last_error"], "log_tail": job["last_error"]}
+    return [*stand_ins, *stored]
 
 
 def update(result: "TaskResult[Any]", **values: object) -> None:
