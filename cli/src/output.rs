@@ -120,15 +120,28 @@ impl Output {
     }
 
     fn write_table(self, data: &impl Render) -> Outcome {
-        write(data.table().to_text(self.color, self.width).as_bytes())
+        let table = data.table();
+        write(table.to_text(self.color, self.width).as_bytes())?;
+        let left_out = table.left_out(self.width).join(", ");
+        if !left_out.is_empty() {
+            self.notice(format!(
+                "The terminal has no room for {left_out}; widen it, or add `| cat`."
+            ));
+        }
+        Ok(())
     }
 
     /// Prints a note if stderr is a terminal.
     pub(crate) fn note(self, text: impl std::fmt::Display) {
         if self.notes {
-            let text = advice::for_command(&text.to_string());
-            let _ = writeln!(io::stderr(), "{}", printable(&text));
+            self.notice(text);
         }
+    }
+
+    /// Prints a note even if stderr is no terminal, because the output would mislead without it.
+    pub(crate) fn notice(self, text: impl std::fmt::Display) {
+        let text = advice::for_command(&text.to_string());
+        let _ = writeln!(io::stderr(), "{}", printable(&text));
     }
 
     /// Prints a note like [`Output::note`], but never blocks on the terminal. It is for commands that supervise other processes

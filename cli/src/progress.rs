@@ -3,7 +3,7 @@
 use crate::contexts::advice;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Output, Render};
-use crate::view::{bar_line, details, title, total};
+use crate::view::{bar_line, details, more_dead, title, total};
 use futures::{Stream, StreamExt as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_core::error::{Error, Kind};
@@ -212,10 +212,16 @@ async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView) -> String {
         _ => return String::new(),
     };
     let mut lines = String::new();
+    let more = more_dead(view.counts.dead.saturating_sub(view.skipped), ids.len());
+    let more = more.filter(|_| view.state != BatchState::Dead);
     for id in ids {
         if let Ok(job) = queue.get(id).await {
             lines += &format!("{id} ({}): {}\n", title(&job), job.dead_reason);
         }
+    }
+    if let Some(more) = more {
+        let command = format!("`quorate batch results {}`", view.id);
+        lines += &advice::for_command(&format!("{more}; {command} lists all jobs\n"));
     }
     let remedy = "`quorate jobs retry JOB` runs a dead job again";
     let remedy = match view.state {
@@ -237,7 +243,10 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outc
         let progress = view.progress.clone().unwrap_or_default();
         let message = match (&view.progress, view.state) {
             (Some(progress), _) => progress.to_string(),
-            (None, State::Leased) => format!("attempt {} runs", view.attempts.len()),
+            (None, State::Leased) => format!(
+                "attempt {} runs",
+                view.attempts.last().map_or(1, |last| last.number)
+            ),
             _ => String::new(),
         };
         let is_completed = view.state == State::Completed;

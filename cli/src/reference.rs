@@ -44,6 +44,10 @@ fn describe(page: &mut String, parents: &[&str], command: &Command) {
     for paragraph in paragraphs(about) {
         writeln!(page, "\n{paragraph}").unwrap();
     }
+    for alias in command.get_visible_aliases() {
+        let parents = parents.join(" ");
+        writeln!(page, "\n`{parents} {alias}` is the same command.").unwrap();
+    }
 
     // An argument has its form only in a built command. Building this copy adds none of the arguments of its parents.
     let mut built = command.clone().bin_name(&path).disable_help_flag(true);

@@ -2,6 +2,7 @@
 //! terminal, a table fits into its width.
 
 use quorate_core::text::on_one_line;
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr};
 
@@ -9,12 +10,25 @@ use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr};
 const GAP: &str = "  ";
 /// The minimum width to which a column is shortened.
 const COLUMN_MIN: usize = 10;
+/// Without a terminal, a wider cell does not widen its column, so that one large payload does not pad all rows.
+const ALIGNED_MAX: usize = 200;
+
+/// How a column is fitted into a terminal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fit {
+    /// It has errors. It keeps twice the width of other columns, and a cell keeps its cause.
+    Error,
+    /// It is the last column, and the terminal wraps it.
+    Whole,
+}
 
 /// Rows of text below headings, or a list of names and values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     heads: Vec<&'static str>,
     rows: Vec<Vec<String>>,
+    /// The columns that are not simply cut at their end.
+    fits: BTreeMap<usize, Fit>,
     /// Texts and tables below this one.
     parts: Vec<Part>,
 }
@@ -44,6 +58,13 @@ impl<'a, T> Columns<'a, T> {
         for (row, item) in self.table.rows.iter_mut().zip(self.items) {
             row.push(on_one_line(&cell(item).to_string()));
         }
+        self
+    }
+
+    /// Sets how the column that was added last is fitted into a terminal.
+    pub(crate) fn fit(mut self, fit: Fit) -> Self {
+        let column = self.table.heads.len().saturating_sub(1);
+        self.table.fits.insert(column, fit);
         self
     }
 
@@ -132,7 +153,7 @@ impl Table {
         let mut text = String::new();
         if !self.heads.is_empty() {
             let heads: Vec<String> = self.titles().map(str::to_owned).collect();
-            let line = self.line(&heads, &widths);
+            let line = self.line(&heads, &widths, width.is_some());
             if color {
                 let _ = writeln!(text, "\x1b[1m{line}\x1b[0m");
             } else {
@@ -140,7 +161,7 @@ impl Table {
             }
         }
         for row in &self.rows {
-            let _ = writeln!(text, "{}", self.line(row, &widths));
+            let _ = writeln!(text, "{}", self.line(row, &widths, width.is_some()));
         }
         for part in &self.parts {
             match part {
@@ -153,15 +174,29 @@ impl Table {
         text
     }
 
+    /// Returns the headings of the columns for which a terminal of this width has no room.
+    pub(crate) fn left_out(&self, width: Option<usize>) -> Vec<&str> {
+        let mut titles: Vec<&str> = self.titles().skip(self.widths(width).len()).collect();
+        for part in &self.parts {
+            if let Part::Table(table) = part {
+                titles.extend(table.left_out(width));
+            }
+        }
+        titles
+    }
+
     /// Returns the widths of the columns that fit into `max` characters. The widest columns are shortened first. Right-aligned
     /// columns are never shortened, and neither is the first one, because users copy IDs from it. If this is not sufficient,
     /// the last columns are left out.
     fn widths(&self, max: Option<usize>) -> Vec<usize> {
+        let widest = ALIGNED_MAX.max(max.unwrap_or(0));
         let mut widths: Vec<usize> = self.titles().map(UnicodeWidthStr::width).collect();
         for row in &self.rows {
             widths.resize(widths.len().max(row.len()), 0);
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = cell.width().max(*width);
+            for (column, (width, cell)) in widths.iter_mut().zip(row).enumerate() {
+                if self.fits.get(&column) != Some(&Fit::Whole) {
+                    *width = cell.width().min(widest).max(*width);
+                }
             }
         }
         // A list of names and values has no headings and is not shortened. The terminal wraps its long values.
@@ -175,7 +210,10 @@ impl Table {
             while excess > 0
                 && let Some(widest) = (1..fitted.len())
                     .filter(|column| !self.is_right(*column) && fitted[*column] > COLUMN_MIN)
-                    .max_by_key(|column| fitted[*column])
+                    .max_by_key(|column| match self.fits.get(column) {
+                        Some(Fit::Error) => fitted[*column] / 2,
+                        _ => fitted[*column],
+                    })
             {
                 fitted[widest] -= 1;
                 excess -= 1;
@@ -197,10 +235,15 @@ impl Table {
         self.heads.iter().map(|head| head.trim_start_matches('>'))
     }
 
-    fn line(&self, cells: &[String], widths: &[usize]) -> String {
+    fn line(&self, cells: &[String], widths: &[usize], is_terminal: bool) -> String {
         let mut line = String::new();
         for (column, (cell, width)) in cells.iter().zip(widths).enumerate() {
-            let cell = shortened(cell, *width);
+            let cell = match self.fits.get(&column) {
+                _ if !is_terminal || self.heads.is_empty() || column == 0 => cell.clone(),
+                Some(Fit::Whole) => cell.clone(),
+                Some(Fit::Error) => shortened_error(cell, *width),
+                None => shortened(cell, *width),
+            };
             let pad = " ".repeat(width.saturating_sub(cell.width()));
             if column > 0 {
                 line.push_str(GAP);
@@ -224,16 +267,35 @@ fn shortened(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
-    let mut left = width.saturating_sub(1);
-    let mut fits = |c: &char| {
-        let width = c.width().unwrap_or(0);
-        left.checked_sub(width).map(|rest| left = rest).is_some()
-    };
     if text.starts_with('/') {
-        let end: Vec<char> = text.chars().rev().take_while(&mut fits).collect();
-        return std::iter::once('…').chain(end.into_iter().rev()).collect();
+        return end_of(text, width);
     }
-    text.chars().take_while(&mut fits).chain(['…']).collect()
+    fitting(text.chars(), width).chain(['…']).collect()
+}
+
+/// Returns an error that is at most `width` characters wide. Its cause is the part after the last colon.
+fn shortened_error(error: &str, width: usize) -> String {
+    match error.rsplit_once(": ") {
+        _ if error.width() <= width => error.to_owned(),
+        Some((_, cause)) if cause.width() < width => end_of(error, width),
+        Some((_, cause)) => shortened(&format!("…{cause}"), width),
+        None => shortened(error, width),
+    }
+}
+
+/// Returns an ellipsis and the end of a text.
+fn end_of(text: &str, width: usize) -> String {
+    let end: Vec<char> = fitting(text.chars().rev(), width).collect();
+    std::iter::once('…').chain(end.into_iter().rev()).collect()
+}
+
+/// Returns the first characters that fit into `width` next to an ellipsis.
+fn fitting(chars: impl Iterator<Item = char>, width: usize) -> impl Iterator<Item = char> {
+    let mut left = width.saturating_sub(1);
+    chars.take_while(move |next| {
+        let rest = left.checked_sub(next.width().unwrap_or(0));
+        rest.map(|rest| left = rest).is_some()
+    })
 }
 
 #[cfg(test)]
@@ -259,6 +321,25 @@ mod tests {
             table.to_text(false, None),
             "error  [31mred end\na]0;title\nb\n"
         );
+    }
+
+    #[test]
+    fn a_narrow_table_keeps_causes_and_advice_and_names_what_it_leaves_out() {
+        let error = "the command exited with code 1: payments is down";
+        let table = |fit| {
+            let columns = Table::of(&[()]).column("JOB", |()| "j1");
+            columns.column("REASON", |()| error).fit(fit).build()
+        };
+        for (fit, width, cell) in [
+            (Fit::Error, 25, "…1: payments is down"),
+            (Fit::Error, 18, "…payments is…"),
+            (Fit::Whole, 18, error),
+        ] {
+            let text = table(fit).to_text(false, Some(width));
+            assert_eq!(text, format!("JOB  REASON\nj1   {cell}\n"));
+        }
+        assert_eq!(table(Fit::Error).left_out(Some(8)), ["REASON"]);
+        assert!(table(Fit::Error).left_out(None).is_empty());
     }
 
     #[test]

@@ -255,7 +255,11 @@ If a majority of the nodes can be started again, do that instead.
 ",
             found.node_id, found.index, found.term, found.time, found.cluster_id
         );
-        confirm(output, self.yes, "Create a new cluster from this node?")?;
+        let question = format!(
+            "The cluster {} loses its later writes. Create a new cluster from this node?",
+            found.cluster_id
+        );
+        confirm(output, self.yes, &question)?;
         let (new, old_files) = survivor.recover_with_damage()?;
         output.print(&NewClusterDocument::recovered(&new, &old_files))
     }

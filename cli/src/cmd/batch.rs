@@ -6,7 +6,7 @@ use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::progress::watch_batch;
 use crate::submit::job_of;
-use crate::view::List;
+use crate::view::Page;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::ClientFlags;
@@ -126,12 +126,13 @@ impl Batch {
         let client = &connect::queue(&self.client)?;
         let batch = match self.command {
             Command::List { limit } => {
-                return output.print(&List(client.batches(limit as usize).await?));
+                let page = Page::read(limit, async |limit| client.batches(limit).await).await?;
+                return page.print(output, "raise --limit");
             }
             Command::Results { batch, limit } => {
                 let batch = client.open_batch(batch);
-                let results = batch.children(limit as usize).await?;
-                return output.print(&List(results));
+                let page = Page::read(limit, async |limit| batch.children(limit).await).await?;
+                return page.print(output, "raise --limit");
             }
             Command::Watch(One { batch }) => {
                 let batch = client.open_batch(batch);

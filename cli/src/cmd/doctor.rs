@@ -215,6 +215,12 @@ async fn examine(settings: &Settings, report: &mut Report) -> Option<Survey> {
                 let hints = join_all(hints).await;
                 let survey = examine_servers(settings, &config, &hints, report).await;
                 hints.iter().flatten().for_each(|hints| report.hints(hints));
+                if report.lacks_memory()
+                    && let Ok(client) = connect::queue_of(settings)
+                    && let Ok(queues) = client.timeout(server_timeout(settings)).queues().await
+                {
+                    report.explain_memory(&queues);
+                }
                 return survey;
             }
             Err(failure) => wrong_settings(&failure.message, report),

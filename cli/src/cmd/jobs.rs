@@ -1,16 +1,14 @@
 //! `quorate jobs`: jobs and their outcomes.
 
+use super::filter::{FilterOptions, search_failure};
 use super::outputs::Outputs;
 use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
-use crate::parse;
 use crate::progress::{print_events, watch_job};
-use crate::view::List;
+use crate::view::Page;
 use clap::{Args, Subcommand};
-use quorate_work_queue::JobFilter;
-use quorate_work_queue::machine::{JobId, Position, State};
-use std::sync::Arc;
+use quorate_work_queue::machine::{JobId, Position};
 
 /// List jobs, show, cancel, retry, skip and watch them
 #[derive(Debug, Args)]
@@ -24,19 +22,22 @@ pub(crate) struct Jobs {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// List the jobs of a queue, oldest first
-    #[command(after_help = "Example:\n  quorate jobs list transcode --state dead")]
+    #[command(after_help = "Examples:
+  quorate jobs list transcode --state dead
+  quorate jobs list orders --payload-contains A-24321
+
+`quorate queue causes` groups the failed jobs by their errors.")]
     List {
         /// The queue
         queue: String,
-        /// Only jobs in this state
-        #[arg(long, value_parser = parse::state())]
-        state: Option<State>,
-        /// Only jobs with this label
-        #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
-        label: Option<(Arc<str>, Arc<str>)>,
-        /// Maximum number of jobs
+        #[command(flatten)]
+        filter: FilterOptions,
+        /// Maximum number of jobs; stderr and `truncated` in JSON show whether there are more
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         limit: u32,
+        /// List all jobs that match
+        #[arg(long, conflicts_with = "limit")]
+        all: bool,
     },
     /// Show jobs with their attempts, progress and results
     #[command(after_help = "Example:\n  quorate jobs get j10000000000000007")]
@@ -47,7 +48,9 @@ enum Command {
     )]
     Cancel(JobIds),
     /// Make dead or delayed jobs ready now, and count their attempts from 0
-    #[command(after_help = "Example:\n  quorate jobs retry j10000000000000007")]
+    #[command(
+        after_help = "Example:\n  quorate jobs retry j10000000000000007\n\n`quorate queue retry` retries the jobs that match a filter."
+    )]
     Retry(JobIds),
     /// Let a run or the join of a batch continue without these dead jobs
     #[command(after_help = "Example:\n  quorate jobs skip j10000000000000007")]
@@ -108,21 +111,20 @@ impl Jobs {
             }
             Command::List {
                 queue,
-                state,
-                label,
+                filter,
                 limit,
+                all,
             } => {
-                let mut filter = JobFilter::default();
-                filter.state = *state;
-                filter.label = label.clone();
-                let limit = *limit as usize;
-                let jobs = client.jobs(queue, filter, limit).await?;
-                if jobs.len() == limit {
+                let limit = if *all { u32::MAX } else { *limit };
+                let jobs = async |limit| client.jobs(queue, filter.filter(), limit).await;
+                let page = Page::read(limit, jobs).await.map_err(search_failure)?;
+                page.print(output, "add --all, or raise --limit")?;
+                if page.items.iter().any(|job| !job.error().is_empty()) {
                     output.note(format!(
-                        "These are the first {limit} jobs; --limit shows more."
+                        "`quorate queue causes {queue}` groups the failed jobs by their whole errors."
                     ));
                 }
-                return output.print(&List(jobs));
+                return Ok(());
             }
         };
         let mut failed: Option<Failure> = None;

@@ -1,7 +1,7 @@
 //! `quorate pipeline`: pipelines, their workers, and their runs.
 
 use super::work::WorkerOptions;
-use crate::confirm::confirm;
+use crate::confirm::{cluster_name, confirm};
 use crate::connect::{Connection, Target};
 use crate::download::warn;
 use crate::errors::{Failure, Outcome};
@@ -15,7 +15,7 @@ use crate::pipeline::start::Start;
 use crate::pipeline::watch::{Mode, WatchOptions};
 use crate::pipeline::{graph, image_env, stale, workers};
 use crate::runtime::block_on;
-use crate::view::{List, RunReport, nodes};
+use crate::view::{List, Page, RunReport, nodes};
 use clap::{Args, Subcommand};
 use quorate_work_queue::agent::{self, Images, JobExecutor, OwnImage};
 use quorate_work_queue::{Error, Name, Run, RunId, Stage};
@@ -270,8 +270,16 @@ impl Pipeline {
             }
             Command::Delete(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
-                confirm(output, args.yes, &format!("Delete the pipeline {name}?"))?;
                 let to = client.connect().await?;
+                let cluster = if client.local {
+                    format!("The state in {}/", local::DIR)
+                } else {
+                    cluster_name(&to.settings)
+                };
+                let question = format!(
+                    "{cluster} loses the definition and the cached results of {name}, but no job. Delete the pipeline {name}?"
+                );
+                confirm(output, args.yes, &question)?;
                 to.queue.delete_pipeline(name.as_str()).await?;
                 if client.local
                     && let Err(failure) = Box::pin(local::collect(&to)).await
@@ -286,7 +294,10 @@ impl Pipeline {
             Command::Runs(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
                 let queue = client.queue().await?;
-                output.print(&List(queue.runs(name.as_str(), args.limit as usize).await?))
+                let runs = async |limit| queue.runs(name.as_str(), limit).await;
+                Page::read(args.limit, runs)
+                    .await?
+                    .print(output, "raise --limit")
             }),
             Command::Get(run) => block_on(async {
                 let (to, run) = run.open().await?;

@@ -1,26 +1,26 @@
 //! `quorate queue`: queues and their settings.
 
-use crate::confirm::confirm;
-use crate::connect;
+use super::cancel::{CancelOptions, Confirmed};
+use super::causes::CausesOptions;
+use super::retry::RetryOptions;
+use crate::connect::{self, Connection};
 use crate::errors::Outcome;
 use crate::output::Output;
 use crate::parse;
 use crate::progress::{print_events, watch_queue};
-use crate::view::{AffectedJobs, List};
+use crate::view::{List, failed_note};
 use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_core::text;
 use quorate_core::types::Name;
-use quorate_work_queue::machine::{Order, Position, Redrive, Settings, State};
-use quorate_work_queue::{JobSelection, Queue as Client};
-use std::sync::Arc;
+use quorate_work_queue::Queue as Client;
+use quorate_work_queue::machine::{Order, Position, Retention, Settings};
 use std::time::Duration;
 
 /// Maximum time to find out whether a queue exists.
 const QUEUE_CHECK_MAX: Duration = Duration::from_secs(1);
 
-/// Show and configure queues, pause, drain, purge, redrive, move, follow their events
+/// Show and configure queues, find why jobs fail, retry and cancel them, pause, drain, move, follow events
 #[derive(Debug, Args)]
 pub(crate) struct Queue {
     #[command(subcommand)]
@@ -47,6 +47,12 @@ enum Command {
         #[arg(long)]
         watch: bool,
     },
+    /// Group the dead and retrying jobs by their errors, with the commands that retry or cancel each group
+    #[command(
+        visible_alias = "errors",
+        after_help = "Example:\n  quorate queue causes transcode"
+    )]
+    Causes(CausesOptions),
     /// Create a queue or change its settings; settings that are not given stay unchanged
     #[command(
         after_help = "Example:\n  quorate queue set transcode --lease 1m --max-attempts 3 --stall 5m"
@@ -62,10 +68,10 @@ enum Command {
     #[command(after_help = "Example:\n  quorate queue purge transcode --yes")]
     Purge(Confirmed),
     /// Cancel the jobs that match a filter
-    #[command(
-        after_help = "Example:\n  quorate queue cancel transcode --state delayed --label customer=acme --dry-run"
-    )]
-    Cancel(CancelOptions),
+    #[command(after_help = "Examples:
+  quorate queue cancel transcode --state delayed --label customer=acme --dry-run
+  quorate queue cancel transcode --error-contains 'no video stream'")]
+    Cancel(Box<CancelOptions>),
     /// Reject new jobs until no job waits or runs
     #[command(after_help = "Example:\n  quorate queue drain transcode --watch")]
     Drain {
@@ -75,11 +81,18 @@ enum Command {
         #[arg(long)]
         watch: bool,
     },
-    /// Make dead jobs ready again, or move jobs to another queue
-    #[command(after_help = "Examples:
-  quorate queue redrive transcode --error-contains timeout --rate 10
-  quorate queue redrive dead-letters --state ready --to transcode --dry-run")]
-    Redrive(Box<RedriveOptions>),
+    /// Retry failed jobs, return dead letters to their queues, or move jobs to another queue
+    #[command(
+        visible_alias = "retry",
+        after_help = "Examples:
+  quorate queue retry transcode --error-contains timeout --rate 10
+  quorate queue retry transcode --state delayed
+  quorate queue retry dead-letters --to-origin --dry-run
+  quorate queue redrive transcode --state ready --to transcode-v2
+
+`--state delayed` ends the backoff of the jobs that have failed, and leaves those that were only scheduled for later."
+    )]
+    Redrive(Box<RetryOptions>),
     /// Move the waiting jobs, their files and the settings to another cluster; the queue stays paused here
     #[command(after_help = "Examples:
   quorate queue move transcode --context east --to-context west --dry-run
@@ -103,60 +116,6 @@ enum Command {
 struct One {
     /// The queue
     queue: String,
-}
-
-#[derive(Debug, Args)]
-struct Confirmed {
-    /// The queue
-    queue: String,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
-}
-
-#[derive(Debug, Args)]
-struct CancelOptions {
-    #[command(flatten)]
-    confirmed: Confirmed,
-    /// Only jobs in this state
-    #[arg(long, default_value = "ready", value_parser = parse::choice::<State>(&["ready", "delayed", "blocked", "leased", "dead"]))]
-    state: State,
-    /// Only jobs with this label
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
-    label: Option<(Arc<str>, Arc<str>)>,
-    /// Only count the jobs
-    #[arg(long)]
-    dry_run: bool,
-}
-
-#[derive(Debug, Args)]
-struct RedriveOptions {
-    /// The queue
-    queue: String,
-    /// Only jobs in this state; ready and delayed need --to
-    #[arg(long, default_value = "dead", value_parser = parse::choice::<State>(&["dead", "ready", "delayed"]))]
-    state: State,
-    /// Only jobs with this label
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
-    label: Option<(Arc<str>, Arc<str>)>,
-    /// Only jobs whose last error contains this text
-    #[arg(long, value_name = "TEXT")]
-    error_contains: Option<String>,
-    /// Only jobs that died or, in other states, were enqueued at least this long ago
-    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
-    older_than: Option<u64>,
-    /// Maximum number of jobs
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    max: Option<u32>,
-    /// Jobs that become ready in each second; by default all at once
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    rate: Option<u32>,
-    /// Move the jobs to this queue, where they get new IDs
-    #[arg(long, value_name = "QUEUE")]
-    to: Option<Name>,
-    /// Only count the jobs
-    #[arg(long)]
-    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -193,8 +152,8 @@ struct Set {
     /// How long completed jobs are kept
     #[arg(long, value_name = "TIME", value_parser = parse::millis)]
     retention_completed: Option<u64>,
-    /// How long dead jobs are kept
-    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    /// How long dead jobs are kept; 14 days in a new queue
+    #[arg(long, alias = "dead-retention", value_name = "TIME", value_parser = parse::millis)]
     retention_dead: Option<u64>,
     /// How long cancelled jobs are kept
     #[arg(long, value_name = "TIME", value_parser = parse::millis)]
@@ -221,14 +180,20 @@ impl Queue {
             return crate::contexts::queues::list(&self.client, output).await;
         }
         let settings = connect::settings(&self.client)?;
-        let client = &connect::queue_of(&settings)?;
+        let to = &Connection::of_cluster(settings.clone())?;
+        let client = &to.queue;
         let queue = match self.command {
             Command::List { .. } => {
                 let queues = client.queues().await?;
                 if queues.is_empty() {
                     output.note("There are no queues. The first job of a queue creates it.");
                 }
-                return output.print(&List(queues));
+                let note = failed_note(&queues);
+                output.print(&List(queues))?;
+                if let Some(note) = note {
+                    output.note(note);
+                }
+                return Ok(());
             }
             Command::Get { one, watch: true } => {
                 return watch_queue(client, &one.queue, false, output).await;
@@ -246,19 +211,12 @@ impl Queue {
                 client.resume(&queue).await?;
                 queue
             }
-            Command::Purge(Confirmed { queue, yes }) => {
-                let counts = client.inspect(&queue).await?.counts;
-                let waiting = text::count(counts.waiting(), "waiting job");
-                let question = format!("Cancel {waiting} of {queue}?");
-                confirm(output, yes, &question)?;
-                let count = client.purge(&queue).await?;
-                output.note(format!("cancelled {}", text::count(count, "job")));
-                queue
+            Command::Purge(options) => {
+                options.purge(to, output).await?;
+                options.queue
             }
-            Command::Cancel(options) => {
-                let cancelled = options.apply(client, output).await?;
-                return output.print(&cancelled);
-            }
+            Command::Causes(options) => return options.run(client, output).await,
+            Command::Cancel(options) => return Box::pin(options.run(to, output)).await,
             Command::Drain { one, watch } => {
                 client.drain(&one.queue).await?;
                 if watch {
@@ -266,77 +224,15 @@ impl Queue {
                 }
                 one.queue
             }
-            Command::Redrive(options) => {
-                let is_default = options.state == State::Dead;
-                let redriven = options.apply(client).await?;
-                if redriven.count == 0 && is_default {
-                    output.note("The jobs in a dead-letter queue are ready; `--state ready --to QUEUE` moves them.");
-                }
-                return output.print(&redriven);
-            }
+            Command::Redrive(options) => return Box::pin(options.run(to, output)).await,
             Command::Move(options) => return Box::pin(options.run(settings, output)).await,
             Command::Events { one, after } => {
                 return print_events(client.events(&one.queue, after).await?, output).await;
             }
-            Command::Delete(Confirmed { queue, yes }) => {
-                let question = format!("Delete the queue {queue} and its finished jobs?");
-                confirm(output, yes, &question)?;
-                client.delete(&queue).await?;
-                return output.deleted(&queue);
-            }
+            Command::Delete(options) => return options.delete(to, output).await,
         };
         let view = client.inspect(&queue).await;
         output.print(&view.map_err(Error::after_execution)?)
-    }
-}
-
-impl CancelOptions {
-    /// Counts the jobs first. Jobs that are enqueued after that are not cancelled.
-    async fn apply(self, client: &Client, output: Output) -> Outcome<AffectedJobs> {
-        let (Confirmed { queue, yes }, dry_run) = (self.confirmed, self.dry_run);
-        let mut selection = JobSelection::default();
-        selection.state = self.state;
-        selection.label = self.label;
-        selection.dry_run = true;
-        let preview = client.cancel_jobs(&queue, selection.clone()).await?;
-        if preview.has_runs {
-            output.note("Jobs of pipelines are among the jobs, and each cancels its whole run.");
-        }
-        let mut count = preview.count;
-        if !dry_run && count > 0 {
-            let question = format!("Cancel {} of {queue}?", text::count(count, "job"));
-            confirm(output, yes, &question)?;
-            selection.through = preview.last;
-            selection.dry_run = false;
-            count = client.cancel_jobs(&queue, selection).await?.count;
-        }
-        let action = match dry_run {
-            true => "would be cancelled".to_owned(),
-            false => "cancelled".to_owned(),
-        };
-        Ok(AffectedJobs { count, action })
-    }
-}
-
-impl RedriveOptions {
-    async fn apply(self, client: &Client) -> Outcome<AffectedJobs> {
-        let action = match (&self.to, self.dry_run) {
-            (Some(to), true) => format!("would move to {to}"),
-            (Some(to), false) => format!("moved to {to}"),
-            (None, true) => "would run again".to_owned(),
-            (None, false) => "will run again".to_owned(),
-        };
-        let mut redrive = Redrive::default();
-        redrive.state = Some(self.state);
-        redrive.label = self.label;
-        redrive.error_contains = self.error_contains.map(Arc::from);
-        redrive.older_than_ms = self.older_than.unwrap_or(0);
-        redrive.max = self.max;
-        redrive.rate = self.rate;
-        redrive.to = self.to;
-        redrive.dry_run = self.dry_run;
-        let count = client.redrive(&self.queue, redrive).await?;
-        Ok(AffectedJobs { count, action })
     }
 }
 
@@ -356,23 +252,40 @@ impl Set {
         set(&mut settings.backoff.max_ms, self.backoff_max);
         set(&mut settings.max_jobs, self.max_jobs);
         set(&mut settings.max_bytes, self.max_bytes);
-        set(&mut settings.retention_ms, self.retention.map(Into::into));
-        set(
-            &mut settings.retention_ms.completed,
-            self.retention_completed,
-        );
-        set(&mut settings.retention_ms.dead, self.retention_dead);
-        set(
-            &mut settings.retention_ms.cancelled,
-            self.retention_cancelled,
-        );
+        self.set_retention(&mut settings);
         set(&mut settings.order, self.order);
         set(&mut settings.ageing_ms, self.ageing);
         if self.dead_letter.is_some() || self.no_dead_letter {
             settings.dead_letter.clone_from(&self.dead_letter);
         }
         self.sharing.apply(&mut settings);
+        // A retention of one day for all states counts as unset, so only the member of machine level 4 can select that day.
+        if let Some(ms) = self.retention_dead
+            && settings.retention_ms == Retention::default()
+        {
+            let mut exact = settings.clone();
+            exact.set_dead_retention_ms(ms);
+            match client.configure(&self.queue, exact).await {
+                Err(error) if error.code == Code::LevelNotActive => {}
+                result => return Ok(result?),
+            }
+        }
         Ok(client.configure(&self.queue, settings).await?)
+    }
+
+    fn set_retention(&self, settings: &mut Settings) {
+        let kept_dead_ms = settings.kept_dead_ms();
+        let retention = &mut settings.retention_ms;
+        set(retention, self.retention.map(Into::into));
+        set(&mut retention.completed, self.retention_completed);
+        set(&mut retention.cancelled, self.retention_cancelled);
+        set(&mut retention.dead, self.retention_dead);
+        if self.retention.or(self.retention_dead).is_some() {
+            settings.dead_retention_ms = None;
+        } else if settings.kept_dead_ms() < kept_dead_ms {
+            // The default for dead jobs ends with the retention of any state, which must not delete them earlier.
+            settings.set_dead_retention_ms(kept_dead_ms);
+        }
     }
 }
 

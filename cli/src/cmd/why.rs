@@ -1,19 +1,24 @@
 //! `quorate why`: the rules that hold work back.
 
-use crate::connect::Target;
+use crate::connect::{Connection, Target};
+use crate::doctor::{MEMORY_HINT, largest_queues};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::pipeline::definition::Definition;
 use crate::progress::{CHILDREN_MAX, DEAD_MAX};
-use crate::view::{List, Reason};
+use crate::view::{List, Reason, more_dead, unskipped_dead};
 use clap::Args;
-use quorate_work_queue::{BatchId, Code, JobId, Queue, RunId, RunView, State};
+use quorate_core::client::Cluster;
+use quorate_core::runtime::cluster::usage_hints;
+use quorate_work_queue::{BatchId, Code, JobId, Queue, Rule, RunId, RunView, State};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Interval between two requests with `--watch`. The command polls, because reasons also change as time passes, without any
 /// event.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The limit on the time in which the cluster reports its memory. The other reasons do not wait longer for a member that hangs.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of runs of a pipeline to describe.
 const RUNS_MAX: usize = 10;
 
@@ -38,16 +43,23 @@ impl Diagnosis {
         if self.watch {
             self.target.check_watchable()?;
         }
-        let client = self.target.queue().await?;
+        let to = self.target.connect().await?;
+        let client = &to.queue;
         let mut printed = None;
         loop {
-            let mut reasons = reasons(&client, self.subject.as_deref()).await?;
+            let mut reasons = reasons(client, self.subject.as_deref()).await?;
             if reasons.is_empty() && printed.is_none() {
                 output.note("There are no queues. The first job of a queue creates it.");
             }
             // The other reasons are useful even if this request fails.
             if let Ok(store) = client.blob_store().await {
                 reasons.extend(Reason::of_files(&store));
+            }
+            let is_refused = reasons
+                .iter()
+                .any(|reason| reason.rule() == Some(Rule::Memory));
+            if !self.target.local && (is_refused || self.subject.is_none()) {
+                reasons.extend(of_memory(&to, is_refused).await);
             }
             if !self.watch {
                 return output.print(&List(reasons));
@@ -85,6 +97,25 @@ async fn reasons(client: &Queue, subject: Option<&str>) -> Outcome<Vec<Reason>> 
     Ok(reasons)
 }
 
+/// Returns the largest queues if the memory of the cluster is almost full. `is_refused` says that leases are refused for it.
+async fn of_memory(to: &Connection, is_refused: bool) -> Option<Reason> {
+    let cluster = Cluster::new(&to.settings.cluster().ok()?).ok()?;
+    let state = cluster.describe_once(USAGE_TIMEOUT).await.ok()?;
+    let mut hints = usage_hints(&state).into_iter();
+    let problem = match hints.find(|hint| hint.kind == MEMORY_HINT) {
+        Some(hint) => format!("it {}. {}", hint.problem, hint.detail),
+        None if is_refused => "it lacks memory.".to_owned(),
+        None => return None,
+    };
+    let largest = largest_queues(&to.queue.queues().await.unwrap_or_default());
+    let text = format!("{problem} {}", largest.unwrap_or_default());
+    Some(Reason::remark(
+        "cluster",
+        &state.cluster_id,
+        text.trim_end(),
+    ))
+}
+
 /// Returns the state of a batch. For a batch that is not final, also returns the reasons of its join job. If there is no join
 /// job yet, returns those of its first dead jobs and of its first waiting job instead.
 async fn of_batch(client: &Queue, id: BatchId) -> Outcome<Vec<Reason>> {
@@ -92,18 +123,23 @@ async fn of_batch(client: &Queue, id: BatchId) -> Outcome<Vec<Reason>> {
     let view = batch.view().await?;
     let mut reasons = vec![Reason::of_batch(&view)];
     let mut jobs = Vec::from_iter(view.join.filter(|_| !view.state.is_final()));
+    let mut more = None;
     if jobs.is_empty() && !view.state.is_final() {
         let children = batch.children(CHILDREN_MAX).await?;
         let dead = children
             .iter()
             .filter(|child| child.state == State::Dead)
             .take(DEAD_MAX);
+        let shown = dead.clone().count();
+        more = more_dead(view.counts.dead.saturating_sub(view.skipped), shown);
         let waiting = children.iter().find(|child| child.state.is_waiting());
         jobs.extend(dead.chain(waiting).map(|child| child.job));
     }
     for job in jobs {
         reasons.extend(Reason::of_job(client.get(job).await?));
     }
+    let more = more.map(|more| format!("{more}; `quorate batch results {id}` lists all jobs"));
+    reasons.extend(more.map(|more| Reason::remark("batch", &id, &more)));
     Ok(reasons)
 }
 
@@ -130,7 +166,7 @@ async fn of_pipeline_or_run(client: &Queue, subject: &str) -> Outcome<Option<Vec
         runs => runs?,
     };
     runs.retain(|run| !run.state.is_final());
-    let mut reasons = vec![Reason::of_pipeline(&name, runs.len())];
+    let mut reasons = vec![Reason::of_pipeline(&name, runs.len(), RUNS_MAX)];
     runs.truncate(RUNS_MAX);
     reasons.extend(of_runs(client, &runs).await?);
     Ok(Some(reasons))
@@ -142,12 +178,14 @@ async fn of_runs(client: &Queue, runs: &[RunView]) -> Outcome<Vec<Reason>> {
     for run in runs {
         reasons.push(Reason::of_run(run));
         let dead = run.stages.iter().flat_map(|stage| &stage.dead_jobs);
+        let more = more_dead(unskipped_dead(run), dead.clone().take(DEAD_MAX).count());
         for &job in dead.take(DEAD_MAX) {
             let mut job = client.get(job).await?;
             // The run already says that it waits for this job. Without that rule, the job shows its error and its input.
             job.waiting.clear();
             reasons.extend(Reason::of_job(job));
         }
+        reasons.extend(more.map(|more| Reason::remark("run", &run.id, &more)));
         let waiting = run.stages.iter().filter(|it| it.counts.waiting() > 0);
         queues.extend(waiting.filter_map(|stage| stage.queue.as_ref()));
     }

@@ -27,7 +27,10 @@ impl Survey {
     /// Whether a queue has waiting jobs and no worker. An unassigned worker of this queue would have taken a ready job.
     fn lacks_workers(&self, ContextQueue { queue, workers, .. }: &ContextQueue) -> bool {
         let has_work = queue.counts.ready > 0 && !queue.paused;
+        // These need no worker here, and the hints of their server report their jobs.
+        let is_exempt = queue.moved_to.is_some() || queue.is_dead_letter_queue;
         *workers == Some(0)
+            && !is_exempt
             && queue.counts.waiting() > 0
             && (has_work || self.unassigned_workers == 0)
     }

@@ -5,10 +5,12 @@ mod clocks;
 mod cluster;
 mod contexts;
 mod host;
+mod memory;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use contexts::Survey;
+pub(crate) use memory::{MEMORY_HINT, largest_queues};
 
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use crate::contexts::advice;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
 use crate::progress::{DEAD_MAX, Progress, Snapshot, watch};
-use crate::view::{RunReport, details, log_line, run_line, stage_table};
+use crate::view::{RunReport, details, log_line, more_dead, run_line, stage_table, unskipped_dead};
 use clap::Args;
 use lack::{Lack, Reports};
 use quorate_core::text::on_one_line;
@@ -100,6 +100,11 @@ impl WatchOptions {
                 // Only new dead jobs are described, because the earlier text stays on the screen.
                 let new = dead.iter().filter(|job| !described.contains(&job.id));
                 notice = new.map(|job| describe(job)).collect();
+                if !notice.is_empty()
+                    && let Some(more) = more_dead(unskipped_dead(view), dead.len())
+                {
+                    notice += &format!("{more}\n");
+                }
                 if !notice.is_empty() && !is_local {
                     notice += &remedy(view);
                 }
@@ -249,7 +254,7 @@ fn describe(job: &JobView) -> String {
     let stage = job.stage.as_ref().map_or("", |stage| stage.name.as_str());
     let last = job.attempts.last();
     let last = last.and_then(|it| it.log_tail.trim_end().lines().next_back());
-    let last = last.filter(|line| !job.dead_reason.contains(line));
+    let last = last.filter(|line| !job.dead_reason.contains(line.trim()));
     let last = last.map(|line| format!("  {line}\n")).unwrap_or_default();
     let (name, reason) = (name(job), &job.dead_reason);
     format!("{name} of stage {stage} is dead: {reason}\n{last}")

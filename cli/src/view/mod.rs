@@ -3,30 +3,35 @@
 mod backup;
 mod batch;
 mod blobs;
+mod cause;
 mod clean;
 mod cluster;
 mod contexts;
 mod election;
 mod job;
+mod page;
 mod pipeline;
 mod queue;
 mod reason;
 mod rest;
 mod schedule;
 mod text;
+mod value;
 mod worker;
 
 pub(crate) use backup::{BackupDocument, NewClusterDocument, SurvivorDocument};
 pub(crate) use batch::{bar_line, total};
 pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, QUOTA_REMEDY};
+pub(crate) use cause::CauseReport;
 pub(crate) use clean::Cleaned;
 pub(crate) use cluster::{ClusterDocument, DiskRow, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use contexts::{AllQueues, ContextCluster, ContextError, ContextQueue};
 pub(crate) use job::title;
-pub(crate) use pipeline::{RunReport, log_line, nodes, run_line, stage_table};
-pub(crate) use queue::AffectedJobs;
+pub(crate) use page::Page;
+pub(crate) use pipeline::{RunReport, log_line, nodes, run_line, stage_table, unskipped_dead};
+pub(crate) use queue::{AffectedJobs, failed_note};
 pub(crate) use reason::{Reason, details};
-pub(crate) use text::or_dash;
+pub(crate) use text::{by_state, more_dead, or_dash};
 
 use crate::output::{Document, Render};
 use crate::table::Table;

@@ -1,7 +1,7 @@
 //! The tables and documents of pipelines, their runs, and their results.
 
 use super::Item;
-use super::text::{age, duration, excerpt, file_names, instant, joined, or_dash};
+use super::text::{age, duration, excerpt, file_names, instant, joined, more_dead, or_dash};
 use crate::output::{Document, Render};
 use crate::pipeline::graph::{self, Node};
 use crate::pipeline::origin::input_of;
@@ -217,9 +217,16 @@ impl Render for RunView {
     }
 }
 
+/// Returns the number of dead jobs for which a run waits.
+pub(crate) fn unskipped_dead(run: &RunView) -> u64 {
+    let dead = |stage: &StageView| stage.counts.dead.saturating_sub(stage.skipped);
+    run.stages.iter().map(dead).sum()
+}
+
 fn run_fields(run: &RunView) -> Table {
     let dead = run.stages.iter().flat_map(|stage| &stage.dead_jobs);
-    let dead = joined(dead, " ");
+    let more = more_dead(unskipped_dead(run), dead.clone().count());
+    let dead = joined(dead.map(ToString::to_string).chain(more), " ");
     let params = run.params.iter().map(|(name, it)| format!("{name}={it}"));
     let mixed = run.stages.iter().filter(|stage| stage.mixed);
     let mixed = mixed.map(|stage| {

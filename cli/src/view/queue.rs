@@ -1,10 +1,13 @@
 //! The tables and documents of queues and of redrives.
 
 use super::Item;
-use super::text::{duration, or_off, size, word};
+use super::text::{duration, instant, or_off, size, word};
+use crate::contexts::advice;
 use crate::output::{Document, Render};
 use crate::table::{Columns, Table};
+use quorate_core::clock;
 use quorate_core::text::count;
+use quorate_core::types::LogTime;
 use quorate_work_queue::machine::QueueView;
 use serde::Serialize;
 
@@ -16,6 +19,45 @@ fn oldest(queue: &QueueView) -> String {
     }
 }
 
+/// Returns when the next dead job of a queue is deleted, such as "in 2h05m (TIME)".
+pub(super) fn dead_removal(queue: &QueueView) -> Option<String> {
+    let time = queue.dead_removed_at?;
+    let left = duration(time.saturating_ms_since(LogTime(clock::wall_ms())));
+    Some(format!("in {left} ({})", instant(time)))
+}
+
+/// Whether a queue has dead jobs that have not moved, or dead letters.
+fn has_failed_jobs(queue: &QueueView) -> bool {
+    queue.held_dead > 0 || (queue.is_dead_letter_queue && queue.counts.ready > 0)
+}
+
+/// Returns the remark on the dead jobs of a queue: when they are deleted, and the command that shows their causes.
+pub(super) fn dead_remark(queue: &QueueView) -> Option<String> {
+    let removal = dead_removal(queue).map(|time| format!("the first is deleted {time}; "));
+    let remark = format!(
+        "{}`quorate queue causes {}` shows why they failed",
+        removal.unwrap_or_default(),
+        queue.name
+    );
+    (queue.held_dead > 0).then(|| advice::for_command(&remark))
+}
+
+/// Returns the note below a list of queues, if any has failed jobs.
+pub(crate) fn failed_note(queues: &[QueueView]) -> Option<String> {
+    let failed = queues.iter().filter(|queue| has_failed_jobs(queue));
+    // The deletion of dead jobs is the most urgent.
+    let urgency = |queue: &&QueueView| (queue.dead_removed_at.is_none(), queue.dead_removed_at);
+    let queue = failed.min_by_key(urgency)?;
+    let name = &queue.name;
+    Some(match dead_remark(queue) {
+        Some(remark) => format!(
+            "{name} has {}; {remark}.",
+            count(queue.held_dead, "dead job")
+        ),
+        None => format!("`quorate queue causes {name}` shows why its dead letters failed."),
+    })
+}
+
 fn rate(per_second: Option<f64>, burst: Option<u32>) -> Option<String> {
     let burst = burst.map(|burst| format!(", burst {burst}"));
     Some(format!("{}/s{}", per_second?, burst.unwrap_or_default()))
@@ -24,7 +66,8 @@ fn rate(per_second: Option<f64>, burst: Option<u32>) -> Option<String> {
 impl Render for QueueView {
     fn table(&self) -> Table {
         let (counts, settings) = (self.counts, &self.settings);
-        let kept = settings.retention_ms;
+        let mut kept = settings.retention_ms;
+        kept.dead = settings.kept_dead_ms();
         let [completed, dead, cancelled] =
             [kept.completed, kept.dead, kept.cancelled].map(duration);
         let retention = match kept == kept.completed.into() {
@@ -55,6 +98,7 @@ impl Render for QueueView {
             .field("queue", &self.name)
             .field_if("temporary", temporary)
             .field("paused", self.paused)
+            .field_if("moved to", self.moved_to.as_ref())
             .field_if("draining", self.draining.then_some(true))
             .field_each("waiting", self.waiting.iter().map(|it| &it.detail))
             .field("ready", counts.ready)
@@ -64,6 +108,7 @@ impl Render for QueueView {
             .field("completed", counts.completed)
             .field("dead", counts.dead)
             .field("cancelled", counts.cancelled)
+            .field_if("dead jobs", dead_remark(self))
             .field("payloads", payloads)
             .field("oldest ready", oldest(self))
             .field("lease", duration(settings.lease_ms))
@@ -106,6 +151,7 @@ pub(super) fn columns<T>(table: Columns<'_, T>, queue: fn(&T) -> &QueueView) -> 
         .column(">COMPLETED", |it| queue(it).counts.completed)
         .column(">OLDEST", |it| oldest(queue(it)))
         .column("STATE", |it| match queue(it) {
+            queue if queue.moved_to.is_some() => "moved",
             queue if queue.paused => "paused",
             queue if queue.draining => "draining",
             queue if queue.temporary_ms.is_some() => "temporary",
@@ -116,10 +162,16 @@ pub(super) fn columns<T>(table: Columns<'_, T>, queue: fn(&T) -> &QueueView) -> 
 /// The outcome of cancelling or redriving the jobs that match a filter.
 #[derive(Serialize)]
 pub(crate) struct AffectedJobs {
-    pub(crate) count: u64,
+    count: u64,
     /// The effect on these jobs, such as "would be cancelled".
     #[serde(skip)]
-    pub(crate) action: String,
+    action: String,
+}
+
+impl AffectedJobs {
+    pub(crate) fn new(count: u64, action: String) -> Self {
+        Self { count, action }
+    }
 }
 
 impl Document for AffectedJobs {}

@@ -1,10 +1,12 @@
 //! The reasons why work waits.
 
+use super::queue::dead_remark;
 use super::text::{age, instant, joined, or_dash, word};
-use super::{Item, QUOTA_PROBLEM, QUOTA_REMEDY, bar_line};
+use super::{Item, QUOTA_PROBLEM, QUOTA_REMEDY, bar_line, unskipped_dead};
+use crate::contexts::advice;
 use crate::output::Document;
 use crate::pipeline::origin::input_of;
-use crate::table::Table;
+use crate::table::{Fit, Table};
 use quorate_core::text::count;
 use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{
@@ -51,9 +53,20 @@ impl Reason {
             0 => "no job waits or runs".to_owned(),
             _ => format!("{} running, {} waiting", counts.leased, counts.waiting()),
         };
+        let moved_dead = counts.dead.saturating_sub(queue.held_dead);
+        let pause = match &queue.moved_to {
+            Some(target) => format!("the queue has moved to {target}"),
+            None => "the queue is paused".to_owned(),
+        };
         for (applies, text) in [
-            (counts.dead > 0, count(counts.dead, "dead job")),
-            (queue.paused, "the queue is paused".to_owned()),
+            (
+                moved_dead > 0,
+                format!(
+                    "{} moved to a dead-letter queue",
+                    count(moved_dead, "dead job")
+                ),
+            ),
+            (queue.paused, pause),
             (
                 queue.draining,
                 "the queue is draining and rejects new jobs".to_owned(),
@@ -61,7 +74,11 @@ impl Reason {
         ] {
             state.extend(applies.then(|| format!("; {text}")));
         }
-        Self::all("queue", &queue.name, queue.waiting, state)
+        let dead = count(queue.held_dead, "dead job");
+        let dead = dead_remark(&queue).map(|remark| format!("{dead}; {remark}"));
+        let mut reasons = Self::all("queue", &queue.name, queue.waiting, state);
+        reasons.extend(dead.map(|dead| Self::remark("queue", &queue.name, &dead)));
+        reasons
     }
 
     pub(crate) fn of_job(job: JobView) -> Vec<Self> {
@@ -109,9 +126,7 @@ impl Reason {
         let stages = || run.stages.iter();
         let running: u64 = stages().map(|it| it.counts.leased).sum();
         let waiting: u64 = stages().map(|it| it.counts.waiting()).sum();
-        let dead: u64 = stages()
-            .map(|it| it.counts.dead.saturating_sub(it.skipped))
-            .sum();
+        let dead = unskipped_dead(run);
         let jobs = format!("{running} running, {waiting} waiting");
         let state = match run.state {
             RunState::Open => format!("waits for the rest of its input; {jobs}"),
@@ -129,12 +144,24 @@ impl Reason {
         }
     }
 
-    pub(crate) fn of_pipeline(name: &Name, unfinished: usize) -> Self {
+    /// Returns a remark that belongs to no rule.
+    pub(crate) fn remark(kind: &'static str, name: &dyn Display, text: &str) -> Self {
         Self {
-            kind: "pipeline",
+            kind,
             name: name.to_string(),
-            waiting: Err(count(unfinished as u64, "unfinished run")),
+            waiting: Err(advice::for_command(text)),
         }
+    }
+
+    /// `shown` is the number of the unfinished runs that the report describes.
+    pub(crate) fn of_pipeline(name: &Name, unfinished: usize, shown: usize) -> Self {
+        let mut state = count(unfinished as u64, "unfinished run");
+        if shown < unfinished {
+            state += &format!(
+                ", of which the first {shown} follow; `quorate pipeline runs {name}` lists more"
+            );
+        }
+        Self::remark("pipeline", name, &state)
     }
 
     pub(crate) fn of_schedule(view: ScheduleView) -> Vec<Self> {
@@ -165,7 +192,8 @@ impl Reason {
         (self.name.clone(), self.rule())
     }
 
-    fn rule(&self) -> Option<Rule> {
+    /// Returns the rule that holds the subject back.
+    pub(crate) fn rule(&self) -> Option<Rule> {
         self.waiting.as_ref().ok().map(|waiting| waiting.rule)
     }
 }
@@ -197,6 +225,7 @@ impl Item for Reason {
                 Ok(waiting) => &*waiting.detail,
                 Err(state) => state.as_str(),
             })
+            .fit(Fit::Whole)
             .build()
     }
 }

@@ -1,8 +1,9 @@
 //! Human-readable times, sizes and bytes.
 
 use quorate_core::clock;
+use quorate_core::text::count;
 use quorate_core::types::LogTime;
-use quorate_work_queue::machine::Blob;
+use quorate_work_queue::machine::{Blob, State};
 use std::fmt::{Debug, Display};
 
 /// Returns the name of an enum variant in lower case, as in the REST API.
@@ -26,6 +27,25 @@ pub(super) fn or_off(value: u64, show: fn(u64) -> String) -> String {
 /// Returns the texts of the values with a separator between them.
 pub(super) fn joined(values: impl IntoIterator<Item: Display>, separator: &str) -> String {
     Vec::from_iter(values.into_iter().map(|value| value.to_string())).join(separator)
+}
+
+/// Returns the numbers of jobs in each state that has any, such as "2 ready jobs and 1 dead job".
+pub(crate) fn by_state(counts: impl IntoIterator<Item = (State, u64)>) -> String {
+    let present = counts.into_iter().filter(|(_, jobs)| *jobs > 0);
+    let parts: Vec<String> = present
+        .map(|(state, jobs)| count(jobs, &format!("{state} job")))
+        .collect();
+    match &parts[..] {
+        [] => "no job".to_owned(),
+        [only] => only.clone(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}
+
+/// Returns the text that ends a report which names only `shown` of all `dead` jobs.
+pub(crate) fn more_dead(dead: u64, shown: usize) -> Option<String> {
+    let rest = dead.saturating_sub(shown as u64);
+    (rest > 0).then(|| format!("and {}", count(rest, "more dead job")))
 }
 
 /// Returns a time in RFC 3339, in UTC with milliseconds.

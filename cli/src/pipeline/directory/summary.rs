@@ -47,8 +47,12 @@ pub(super) fn print(
         return Ok(());
     }
     let reasons = BTreeSet::from_iter(plan.blocked.values().map(String::as_str));
+    let more = match reasons.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!("\n  and {}", count(more as u64, "more reason")),
+    };
     Err(Failure::refused(format!(
-        "cannot write {} to {}:\n  {}",
+        "cannot write {} to {}:\n  {}{more}",
         count(plan.blocked.len() as u64, "file"),
         dir.display(),
         Vec::from_iter(reasons.into_iter().take(NAMED_MAX)).join("\n  ")

@@ -74,7 +74,7 @@ impl Session {
         let job = job.as_str().unwrap();
         self.run_all(&format!(
             "jobs list q; jobs get {job}; jobs retry {job}; jobs cancel {job}; why; queue list; queue get q;
-            queue set q --max-attempts 1; queue pause q; queue resume q; queue cancel q --dry-run; queue redrive q;
+            queue set q --max-attempts 1; queue pause q; queue resume q; queue cancel q --dry-run; queue redrive q; queue causes q;
             queue purge q --yes; queue drain q; blobs usage; blobs configure --keep 7d;
             schedule set s --cron @yearly --queue later; schedule list; schedule get s; schedule pause s; schedule resume s"
         ));

@@ -1,0 +1,220 @@
+//! `quorate queue retry`, or `redrive`: makes failed jobs ready again, or moves jobs to another queue.
+
+use super::filter::FilterOptions;
+use crate::confirm::{can_ask, cluster_name, confirm};
+use crate::connect::Connection;
+use crate::errors::Outcome;
+use crate::output::Output;
+use crate::parse;
+use crate::view::AffectedJobs;
+use clap::Args;
+use quorate_core::text::count;
+use quorate_work_queue::{Error, JobFilter, Name, Queue, Redrive, State, limits};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Args)]
+#[command(mut_arg("state", |state| state
+    .value_parser(parse::choice::<State>(&["dead", "ready", "delayed"]))
+    .help("Only jobs in this state [default: dead], or all failed jobs with --cause, --payload-contains, --origin or --to-origin")
+))]
+pub(super) struct RetryOptions {
+    /// The queue
+    queue: String,
+    #[command(flatten)]
+    filter: FilterOptions,
+    /// Only jobs that died or, in other states, were enqueued at least this long ago
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    older_than: Option<u64>,
+    /// Maximum number of jobs
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max: Option<u32>,
+    /// Jobs that become ready in each second; by default all at once
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// Move the jobs to this queue, where they get new IDs
+    #[arg(long, value_name = "QUEUE")]
+    to: Option<Name>,
+    /// Return each dead letter to the queue from which it came; --origin without --to implies this
+    #[arg(long, conflicts_with = "to")]
+    to_origin: bool,
+    /// Only count the jobs
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before --to moves jobs that came from other queues
+    #[arg(long)]
+    yes: bool,
+}
+
+impl RetryOptions {
+    pub(super) async fn run(self, to: &Connection, output: Output) -> Outcome {
+        let client = &to.queue;
+        if let Some(target) = self.to.as_ref().filter(|_| self.filter.origin.is_none()) {
+            self.warn_of_other_origins(to, target, output).await?;
+        }
+        let jobs = client.redrive(&self.queue, self.redrive()).await?;
+        output.print(&AffectedJobs::new(jobs, self.action()))?;
+        // The retry has succeeded, even if a role or an old server does not allow these requests.
+        if let Ok(Some(advice)) = self.jobs_left_out(client, jobs).await {
+            output.notice(advice);
+        }
+        Ok(())
+    }
+
+    fn redrive(&self) -> Redrive {
+        let mut redrive = Redrive::matching(self.filter.filter());
+        redrive.older_than_ms = self.older_than.unwrap_or(0);
+        redrive.max = self.max;
+        redrive.rate = self.rate;
+        redrive.to = self.to.clone();
+        redrive.to_origin = self.to_origin;
+        redrive.dry_run = self.dry_run;
+        redrive
+    }
+
+    fn action(&self) -> String {
+        let moved = if self.dry_run { "would move" } else { "moved" };
+        match self.to.as_ref().or(self.filter.origin.as_ref()) {
+            Some(to) => format!("{moved} to {to}"),
+            None if self.to_origin => format!("{moved} back to the original queues"),
+            None if self.dry_run => "would run again".to_owned(),
+            None => "will run again".to_owned(),
+        }
+    }
+
+    /// Returns the number of jobs that the redrive would select after a change of its options.
+    async fn count(&self, client: &Queue, change: impl FnOnce(&mut Redrive)) -> Result<u64, Error> {
+        let mut redrive = self.redrive();
+        redrive.dry_run = true;
+        change(&mut redrive);
+        client.redrive(&self.queue, redrive).await
+    }
+
+    /// Returns this command for a queue, with `options` in place of the state and the target.
+    fn command(&self, queue: &str, options: &str) -> String {
+        let filter = self.filter.content_options();
+        let mut command = format!("quorate queue retry {queue}{filter} {options}");
+        command.extend(self.older_than.map(|ms| format!(" --older-than {ms}ms")));
+        command.extend(self.max.map(|max| format!(" --max {max}")));
+        command.extend(self.rate.map(|rate| format!(" --rate {rate}")));
+        command.extend(self.dry_run.then_some(" --dry-run"));
+        format!("`{command}`")
+    }
+
+    /// Returns the command for the failed jobs that the user may have meant too. `jobs` is the number of the selected ones.
+    async fn jobs_left_out(&self, client: &Queue, jobs: u64) -> Result<Option<String>, Error> {
+        if self.filter.state.is_some() || self.to_origin || self.filter.origin.is_some() {
+            return Ok(None);
+        }
+        let queue = &self.queue;
+        let view = client.inspect(queue).await?;
+        let mut lines = Vec::new();
+        if jobs == 0 && view.counts.ready > 0 {
+            if view.is_dead_letter_queue {
+                let command = self.command(queue, "--to-origin");
+                lines.push(format!(
+                    "{queue} is a dead-letter queue; {command} returns each job to the queue from which it came."
+                ));
+            } else if self.begins_with_moved_job(client).await? {
+                let command = self.command(queue, "--state ready --to QUEUE");
+                lines.push(format!(
+                    "The jobs in a dead-letter queue are ready; {command} moves them."
+                ));
+            }
+        }
+        if let Some(letters) = &view.settings.dead_letter
+            && view.counts.dead > view.held_dead
+        {
+            let command = self.command(letters.as_str(), &format!("--origin {queue}"));
+            lines.push(format!(
+                "The dead jobs of {queue} move to {letters}; {command} returns them."
+            ));
+        }
+        let filter = self.filter.filter();
+        let is_only_dead = filter.cause.is_none() && filter.payload_contains.is_none();
+        if is_only_dead && self.to.is_none() && view.counts.delayed > 0 {
+            let delayed = |redrive: &mut Redrive| redrive.state = Some(State::Delayed);
+            if let Ok(delayed @ 1..) = self.count(client, delayed).await {
+                lines.push(format!(
+                    "This leaves out {} in a backoff, which {} ends.",
+                    count(delayed, "job"),
+                    self.command(queue, "--state delayed")
+                ));
+            }
+        }
+        Ok((!lines.is_empty()).then(|| lines.join("\n")))
+    }
+
+    /// Warns if the workers of `target` would get the jobs of other queues. A terminal also asks; a script continues.
+    async fn warn_of_other_origins(
+        &self,
+        to: &Connection,
+        target: &Name,
+        output: Output,
+    ) -> Outcome {
+        let mut origins = match self.origins(&to.queue, target).await {
+            Ok(origins) => origins,
+            Err(_) => self.sampled_origins(&to.queue).await.unwrap_or_default(),
+        };
+        origins.remove(target);
+        if origins.is_empty() {
+            return Ok(());
+        }
+        let describe = |(origin, jobs)| format!("{jobs} from {origin}");
+        let origins: Vec<String> = origins.into_iter().map(describe).collect();
+        output.notice(format!(
+            "warning: the workers of {target} get jobs of other queues: {}. In place of --to, --to-origin returns each job \
+             to its own queue, and --origin {target} only those of {target}.",
+            origins.join(", ")
+        ));
+        if self.dry_run || !can_ask(output) {
+            return Ok(());
+        }
+        let cluster = cluster_name(&to.settings);
+        let question = format!("{cluster} will run them in {target}. Move them there?");
+        confirm(output, self.yes, &question)
+    }
+
+    /// Returns the origins of the selected jobs other than `target`, each with the text of their number.
+    async fn origins(
+        &self,
+        client: &Queue,
+        target: &Name,
+    ) -> Result<BTreeMap<Name, String>, Error> {
+        let causes = client.causes(&self.queue).await?.items.into_iter();
+        let known: BTreeSet<Name> = causes.filter_map(|cause| cause.origin).collect();
+        let filter = self.filter.filter();
+        let selects_failed = filter.cause.is_some() || filter.payload_contains.is_some();
+        let state = filter.state.or((!selects_failed).then_some(State::Dead));
+        let mut origins = BTreeMap::new();
+        for origin in known.into_iter().filter(|origin| origin != target) {
+            let of_origin = |redrive: &mut Redrive| {
+                redrive.state = state;
+                redrive.origin = Some(origin.clone());
+            };
+            if let jobs @ 1.. = self.count(client, of_origin).await? {
+                origins.insert(origin, count(jobs, "job"));
+            }
+        }
+        Ok(origins)
+    }
+
+    /// Like [`Self::origins`], for a cluster below machine level 4, which cannot count by origin. It reads one page of jobs.
+    async fn sampled_origins(&self, client: &Queue) -> Result<BTreeMap<Name, String>, Error> {
+        let mut filter = self.filter.filter();
+        filter.state.get_or_insert(State::Dead);
+        let text = filter.error_contains.take().unwrap_or_default();
+        let page = limits::PAGE_MAX as usize;
+        let jobs = client.jobs(&self.queue, filter, page).await?.into_iter();
+        let selected = jobs.filter(|job| job.error().contains(&*text));
+        let origins = selected.filter_map(|job| Some((job.origin?.queue, "some".to_owned())));
+        Ok(origins.collect())
+    }
+
+    /// Whether the first ready job came from another queue. Below machine level 4, only this shows a dead-letter queue.
+    async fn begins_with_moved_job(&self, client: &Queue) -> Result<bool, Error> {
+        let mut ready = JobFilter::default();
+        ready.state = Some(State::Ready);
+        let first = client.jobs(&self.queue, ready, 1).await?;
+        Ok(first.iter().any(|job| job.origin.is_some()))
+    }
+}

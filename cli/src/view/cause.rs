@@ -1,0 +1,107 @@
+//! The causes of the failed jobs of a queue, each with the commands that act on its jobs.
+
+use super::queue::dead_removal;
+use super::text::{age, instant};
+use crate::contexts::advice;
+use crate::output::{Document, Render};
+use crate::table::Table;
+use quorate_core::text::count;
+use quorate_work_queue::api::rest as api;
+use quorate_work_queue::{Cause, Causes, QueueView};
+use serde::Serialize;
+
+/// The causes with the most jobs.
+#[derive(Serialize)]
+pub(crate) struct CauseReport {
+    queue: QueueView,
+    causes: Causes,
+    /// The number of causes that the server has listed, but `--limit` leaves out.
+    hidden: usize,
+}
+
+impl CauseReport {
+    /// Keeps the first `limit` causes, and counts the jobs of the others.
+    pub(crate) fn new(queue: QueueView, mut causes: Causes, limit: usize) -> Self {
+        let hidden = causes.items.split_off(limit.min(causes.items.len()));
+        causes.other_jobs += hidden.iter().map(Cause::jobs).sum::<u64>();
+        Self {
+            queue,
+            causes,
+            hidden: hidden.len(),
+        }
+    }
+
+    fn cause(&self, cause: &Cause) -> Table {
+        let kinds = [
+            (cause.dead, "dead job"),
+            (cause.retrying, "retrying job"),
+            (cause.dead_letters, "dead letter"),
+        ];
+        let kinds = kinds.into_iter().filter(|(jobs, _)| *jobs > 0);
+        let jobs: Vec<String> = kinds.map(|(jobs, kind)| count(jobs, kind)).collect();
+        let time = |time| format!("{} ({} ago)", instant(time), age(time));
+        let mut selection = format!("{} --cause {}", self.queue.name, cause.id);
+        selection.extend(cause.origin.iter().map(|from| format!(" --origin {from}")));
+        let command = |verb| advice::for_command(&format!("quorate {verb} {selection}"));
+        Table::fields()
+            .field("error", &cause.example_error)
+            .field("jobs", jobs.join(", "))
+            .field_if("origin", cause.origin.as_ref())
+            .field("first", time(cause.first))
+            .field("last", time(cause.last))
+            .field("example", cause.example)
+            .field("list", command("jobs list"))
+            .field("retry", command("queue retry"))
+            .field("cancel", command("queue cancel"))
+    }
+
+    /// Returns the lines below the causes.
+    fn remarks(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if self.causes.other_jobs > 0 {
+            let jobs = count(self.causes.other_jobs, "job");
+            let remedy = match self.hidden {
+                0 => "They appear when the listed ones are retried or cancelled".to_owned(),
+                hidden => format!("--limit {} lists more", self.causes.items.len() + hidden),
+            };
+            lines.push(format!("Not listed: {jobs} with other causes. {remedy}."));
+        }
+        if !self.causes.items.is_empty() {
+            lines.push("With --dry-run, retry and cancel only count the jobs.".to_owned());
+        }
+        if let Some(removal) = dead_removal(&self.queue) {
+            lines.push(format!("The first dead job is deleted {removal}."));
+        }
+        if let Some(letters) = &self.queue.settings.dead_letter {
+            lines.push(format!(
+                "Dead jobs move to {letters}; `quorate queue causes {letters}` shows their causes."
+            ));
+        }
+        lines
+    }
+}
+
+impl Document for CauseReport {
+    fn document(&self) -> impl Serialize {
+        let items = self.causes.items.iter().cloned().map(api::Cause::from);
+        let items: Vec<_> = items.collect();
+        serde_json::json!({"items": items, "other_jobs": self.causes.other_jobs})
+    }
+}
+
+impl Render for CauseReport {
+    fn table(&self) -> Table {
+        let causes = &self.causes.items;
+        let jobs = causes.iter().map(Cause::jobs).sum::<u64>() + self.causes.other_jobs;
+        let heading = format!("{} has {}.", self.queue.name, count(jobs, "failed job"));
+        let mut table = Table::fields().below(&heading);
+        for cause in causes {
+            table = table.then(self.cause(cause));
+        }
+        let remarks = self.remarks();
+        if remarks.is_empty() {
+            return table;
+        }
+        table.below(&advice::for_command(&format!("\n{}", remarks.join("\n"))))
+    }
+}
