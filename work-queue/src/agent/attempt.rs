@@ -13,7 +13,7 @@ use super::progress::tail::Tail;
 use super::scripts::Script;
 use super::setup::Setup;
 use super::workdir::{AttemptDir, OUTPUT};
-use super::{manifest, stage};
+use super::{cause, manifest, stage};
 use crate::blobs::{BlobError, Blobs, is_value_or_command_result};
 use crate::file_io::blocking;
 use crate::machine::{Blob, Failure, Lease, Settlement, StageKind, limits};
@@ -230,7 +230,7 @@ impl<'a> Attempt<'a> {
         }
         Err(Failure {
             log: self.store_log(process.log(), &prefix).await,
-            ..failed(exit, fault, &process.log_tail())
+            ..failed(exit, fault, &process)
         })
     }
 
@@ -424,7 +424,7 @@ fn is_by_end_signal(exit: Exit) -> bool {
 }
 
 /// Returns the outcome of a command that did not succeed. A `fault` replaces the meaning of its exit code.
-fn failed(exit: Exit, fault: Option<Failure>, log_tail: &str) -> Failure {
+fn failed(exit: Exit, fault: Option<Failure>, process: &Process) -> Failure {
     let error = match exit {
         Exit::Code(EXIT_RETRY) => "the command requested a later attempt (exit code 75)".to_owned(),
         Exit::Code(EXIT_DEAD) => "the command reported that no attempt can succeed".to_owned(),
@@ -438,12 +438,15 @@ fn failed(exit: Exit, fault: Option<Failure>, log_tail: &str) -> Failure {
     let own = Failure {
         retry: exit != Exit::Code(EXIT_DEAD),
         uncounted: exit == Exit::Code(EXIT_RETRY),
-        ..Failure::new(error)
+        ..Failure::new(cause::with_cause(
+            error,
+            cause::of_stderr(&process.stderr()),
+        ))
     };
     Failure {
         exit_code,
         signal,
-        log_tail: log_tail.into(),
+        log_tail: process.log_tail().into(),
         ..fault.unwrap_or(own)
     }
 }

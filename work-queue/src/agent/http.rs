@@ -13,7 +13,7 @@
 use super::cache::entry::Recorder;
 use super::emit::Outbox;
 use super::files::{CAPTURED_BYTES_MAX, add_result, is_json};
-use super::{StartError, manifest, stage};
+use super::{StartError, cause, manifest, stage};
 use crate::machine::{
     Completion, Failure, Handover, Lease, Settlement, StageInfo, StageKind, limits,
 };
@@ -258,13 +258,17 @@ fn rejected(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Failure {
         .filter(|_| is_busy)
         .and_then(|value| value.to_str().ok()?.parse::<u64>().ok())
         .map(|seconds| seconds.saturating_mul(1000).min(limits::DELAY_MS_MAX));
+    let is_cut = body.len() >= ERROR_BODY_MAX;
     let body = String::from_utf8_lossy(body);
+    let error = format!("the application returned {status}");
+    // Many frameworks respond with nothing but the status.
+    let cause = cause::of_response(&body, is_cut).filter(|cause| !error.ends_with(cause));
     Failure {
         retry: is_busy || !status.is_client_error(),
         delay_ms,
         log_tail: body.into(),
         uncounted: is_busy,
-        ..Failure::new(format!("the application returned {status}"))
+        ..Failure::new(cause::with_cause(error, cause))
     }
 }
 

@@ -23,7 +23,8 @@
 //! | `TRACEPARENT` | W3C trace context of the attempt or of the enqueuer, if any |
 //!
 //! Exit code 0 completes the job, 75 means that it cannot run now, and 65 that no attempt can succeed. Any other exit is a
-//! failed attempt. The exit code, the signal and the last 4 KiB of output are reported.
+//! failed attempt. The exit code, the signal and the last 4 KiB of output are reported. The error ends with the last line
+//! of standard error, apart from a stack trace.
 //!
 //! After exit code 75, the job returns to the queue with a growing delay. The attempt does not count towards `max_attempts`. It
 //! counts as a release, and a job is dead after 1,000 releases. The same happens if the agent cannot start the command, for
@@ -39,6 +40,7 @@
 
 mod attempt;
 mod cache;
+mod cause;
 mod checkpoint;
 mod config;
 mod declared;
@@ -62,6 +64,7 @@ mod scripts;
 mod setup;
 mod stage;
 pub mod stamp;
+mod streams;
 mod user;
 mod workdir;
 

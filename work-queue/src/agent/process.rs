@@ -4,6 +4,7 @@ use super::StdoutUse;
 use super::image::{Containers, Gpus, Image, MemoryWatch, Place};
 use super::output::OutputCopy;
 use super::setup::Setup;
+use super::streams::Combined;
 use super::workdir::AttemptDir;
 use crate::machine::{Failure, Lease, limits};
 use futures::FutureExt as _;
@@ -35,6 +36,8 @@ const LATE_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum size of the log of an attempt. If the output is longer, its last bytes are kept.
 const LOG_BYTES_MAX: usize = 1 << 20;
+/// The end of standard error in which the cause of a failure is searched. It has room for a deep stack trace after the cause.
+const STDERR_BYTES_MAX: usize = 64 << 10;
 
 /// The variables that edition 2 of pipelines adds for a job.
 pub(super) type Variables = Vec<(String, OsString)>;
@@ -46,6 +49,8 @@ pub(crate) struct Process {
     /// could not wait instead, because the runtime may be ending.
     command: Lent,
     log: Log,
+    /// The standard error alone.
+    errors: Log,
     /// The standard output, if it is the result of the job.
     result: Option<Log>,
     readers: Vec<AbortOnDropHandle<()>>,
@@ -71,36 +76,45 @@ impl Process {
             Some(OutputCopy::new(observer, lease, stream, &exited))
         };
         let mut readers = Vec::new();
-        let mut pipe = |log: &Log, copy| {
+        let pipe = || {
             let (output, input) = io::pipe()?;
             if let Isolation::User { uid, .. } = isolation {
                 // The command must own the pipe, because it may open it again as /dev/stdout.
                 rustix::fs::fchown(&input, Some(Uid::from_raw(uid)), None)?;
             }
             let output = pipe::Receiver::from_owned_fd(output.into())?;
-            let reader = tokio::spawn(log.clone().read(output, copy, exited.clone()));
-            readers.push(AbortOnDropHandle::new(reader));
+            Ok::<_, io::Error>((output, input))
+        };
+        let mut pipe_to = |log: &Log, copy| {
+            let (output, input) = pipe()?;
+            readers.push(log.spawn_reader(output, copy, &exited));
             Ok::<_, io::Error>(input)
         };
         let log = Log::new(LOG_BYTES_MAX);
+        let errors = Log::new(STDERR_BYTES_MAX);
         // One more byte shows that the result is too large.
         let result = (stdout == Some(StdoutUse::Result))
             .then(|| Log::new(super::files::CAPTURED_BYTES_MAX + 1));
-        let stderr = pipe(&log, copy(stdout.map_or("output", |_| "stderr")))?;
+        let log_copy = copy(stdout.map_or("output", |_| "stderr"));
         let mut of_job = Vec::from_iter(
             dir.env(lease)
                 .into_iter()
                 .map(|(name, it)| (name.into(), it)),
         );
         of_job.extend(env.into_iter().map(|(name, it)| (name.into(), it)));
-        let stdout: OwnedFd = match (stdout, &result) {
+        let (stdout, logged_stdout): (OwnedFd, _) = match (stdout, &result) {
             (Some(StdoutUse::Log), _) => match copy("stdout") {
-                None => io::stdout().as_fd().try_clone_to_owned()?,
-                copy => pipe(&Log::new(0), copy)?.into(),
+                None => (io::stdout().as_fd().try_clone_to_owned()?, None),
+                copy => (pipe_to(&Log::new(0), copy)?.into(), None),
             },
-            (_, Some(result)) => pipe(result, None)?.into(),
-            (_, None) => stderr.try_clone()?.into(),
+            (_, Some(result)) => (pipe_to(result, None)?.into(), None),
+            (_, None) => pipe().map(|(output, input)| (input.into(), Some(output)))?,
         };
+        let (logged_stderr, stderr) = pipe()?;
+        let kept_errors = errors.clone();
+        let keep_errors = move |bytes: &[u8]| kept_errors.append(bytes);
+        let logged = Combined::new(logged_stdout, logged_stderr, keep_errors);
+        readers.push(log.spawn_reader(logged, log_copy, &exited));
         let (started, gpus) = if let Some(containers) = setup.place.containers() {
             let (mut command, container, gpus) =
                 containers.command(setup, dir.path(), (image, &setup.argv), of_job, deadline);
@@ -126,6 +140,7 @@ impl Process {
         Ok(Self {
             command,
             log,
+            errors,
             result,
             readers,
             exited,
@@ -153,9 +168,9 @@ impl Process {
     pub(super) fn fault(&self, exit: Exit, setup: &Setup, dir: &AttemptDir) -> Option<Failure> {
         let (end, limit) = (self.command.container_end(), self.place.memory());
         if end == Some(ContainerEnd::EngineFailed) {
-            return Some(Containers::failure(&self.log_tail()));
+            return Some(Containers::failure(&self.stderr()));
         }
-        if end.is_some() && exit != Exit::Code(0) && Containers::is_start_error(&self.log_tail()) {
+        if end.is_some() && exit != Exit::Code(0) && Containers::is_start_error(&self.stderr()) {
             return Some(Failure::new(format!(
                 "{} cannot start in the image; add it and its interpreter to the image, or correct the command",
                 setup.argv[0].to_string_lossy()
@@ -209,6 +224,11 @@ impl Process {
         self.log.tail(limits::LOG_TAIL_BYTES_MAX)
     }
 
+    /// Returns the last part of the standard error.
+    pub(super) fn stderr(&self) -> String {
+        self.errors.tail(STDERR_BYTES_MAX)
+    }
+
     /// Returns all of the output that is kept.
     pub(crate) fn log(&self) -> Vec<u8> {
         self.log.bytes()
@@ -246,6 +266,16 @@ impl Log {
             tail: Arc::default(),
             bytes_max,
         }
+    }
+
+    fn spawn_reader(
+        &self,
+        output: impl AsyncRead + Unpin + Send + 'static,
+        copy: Option<OutputCopy>,
+        exited: &CancellationToken,
+    ) -> AbortOnDropHandle<()> {
+        let reading = self.clone().read(output, copy, exited.clone());
+        AbortOnDropHandle::new(tokio::spawn(reading))
     }
 
     async fn read(

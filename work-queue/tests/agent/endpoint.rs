@@ -104,6 +104,7 @@ async fn a_long_error_response_is_truncated_and_not_dropped() {
     let bench = Bench::with(10_000, JobExecutor::Http(url), tempfile::tempdir().unwrap());
     let failed = failure(bench.one(job("502")).await);
     assert_eq!(&*failed.log_tail, "x".repeat(4096));
+    assert!(failed.error.contains(": xxx") && failed.error.len() < 500);
 }
 
 #[tokio::test]

@@ -45,7 +45,11 @@ async fn exit_codes_determine_the_outcome_and_the_log_tail_is_stored() {
             (true, false, Some(1), None),
         ]
     );
-    assert!(ends[2].error.contains("code 3"), "{}", ends[2].error);
+    assert_eq!(&*ends[2].error, "the command exited with code 3: to-stderr");
+    // The last command has written to stdout after that line.
+    for end in &ends {
+        assert!(end.error.ends_with(": to-stderr"), "{}", end.error);
+    }
     assert!(ends[2].log_tail.contains("to-stdout") && ends[2].log_tail.contains("to-stderr"));
     assert_eq!(ends[4].log_tail.len(), 4096);
     let log = std::fs::read_to_string(
