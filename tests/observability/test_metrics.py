@@ -1,5 +1,6 @@
 """The metrics of real processes, as promtool and Prometheus see them."""
 
+import contextlib
 import functools
 import re
 import subprocess
@@ -99,7 +100,7 @@ class Metrics(unittest.TestCase):
         metrics = wait_for("it steps down", lambda: (it := last.metrics()).get(LEADS) == 0 and it)
         self.assertTrue(ready not in metrics and enqueued in metrics and metrics["quorate_log_size_bytes"])
 
-    def test_a_queue_reports_its_jobs_and_many_queues_only_their_total(self):
+    def test_a_queue_reports_its_jobs_and_further_queues_only_their_sum(self):
         server = Container(self.enterContext(Processes()), "serve", "work-queue", "--data-dir", "d", "--metrics-objects-max", 2)
         post = lambda path, body: call(server.api, "POST", f"/v1/{path}", body)
         call(server.ready().api, "PUT", "/v1/queues/a", {"max_jobs": 10, "concurrency": {"max": 3}})
@@ -131,18 +132,31 @@ class Metrics(unittest.TestCase):
         # Busy workers have the same reason as missing ones.
         lease()
         self.assertEqual(server.metrics()['quorate_queue_waiting{queue="a",reason="no_worker"}'], 1)
-        for queue in "bc":
+        for queue in "bcd":
+            call(server.api, "PUT", f"/v1/queues/{queue}", {})
+        queues = lambda: {queue for series in server.metrics() for queue in re.findall(r'queue="(.+?)"', series)}
+        self.assertEqual(queues(), {"a", "b", "*"})
+        post("queues/d/jobs", {"payload": 1})
+        self.assertEqual(queues(), {"a", "d", "*"})
+        for queue in "cd":
             post(f"queues/{queue}/jobs", {"payload": 1})
+        expected = {
+            'queue_enqueued_total{queue="a"}': 7,
+            'queue_enqueued_total{queue="d"}': 1,
+            'queue_enqueued_total{queue="*"}': 2,
+            'queue_depth{queue="*"}': 1,
+            'queue_aggregated_queues{state="active"}': 1,
+            'queue_aggregated_queues{state="idle"}': 1,
+            "metrics_aggregated": 1,
+        }
         metrics = server.metrics()
-        self.assertEqual({queue for series in metrics for queue in re.findall(r'queue="(.+?)"', series)}, {"*"})
-        totals = ['quorate_queue_enqueued_total{queue="*"}', 'quorate_queue_depth{queue="*"}', "quorate_metrics_aggregated"]
-        self.assertEqual([metrics[series] for series in totals], [9, 5, 1])
+        self.assertEqual({series: metrics[f"quorate_{series}"] for series in expected}, expected)
         call(server.api, "PUT", "/v1/pipelines/p", {"stages": [{"name": "s"}]})
         post("pipelines/p/runs", {"items": [{"payload": 1}]})
         for limit in ["pipelines", "runs"]:
             self.assertGreater(server.metrics()[f'quorate_queue_capacity_used_ratio{{limit="{limit}"}}'], 0)
 
-    def test_an_election_reports_its_terms_and_many_elections_only_their_total(self):
+    def test_an_election_reports_its_terms_and_further_elections_only_their_sum(self):
         server = Container(self.enterContext(Processes()), "serve", "leader-election", "--data-dir", "d", "--metrics-objects-max", 2)
         request = lambda method, path, body=None: call(server.ready().api, method, f"/v1/elections/{path}", body)
         sessions = [request("PUT", f"e/candidates/{name}", {"ttl_ms": 600_000})["session"] for name in "ab"]
@@ -156,12 +170,26 @@ class Metrics(unittest.TestCase):
         for election in "xyz":
             request("PUT", f"{election}/candidates/a", {"ttl_ms": 600_000})
         metrics = server.metrics()
-        self.assertEqual({name for series in metrics for name in re.findall(r'election="(.+?)"', series)}, {"*"})
-        self.assertEqual([metrics[f'quorate_election_{name}{{election="*"}}'] for name in ("terms_total", "holders")], [5, 3])
+        self.assertEqual(len({name for series in metrics for name in re.findall(r'election="(.+?)"', series)} - {"*"}), 2)
+        for name, total in [("terms_total", 5), ("holders", 3)]:
+            values = [value for series, value in metrics.items() if series.startswith(f"quorate_election_{name}{{")]
+            self.assertEqual(sum(values), total)
 
-    def test_many_leaves_share_the_series_of_their_fan_out(self):
-        root = Container(self.enterContext(Processes()), "serve", "scatter-gather", "--metrics-objects-max", 2).ready()
-        for count, labels, value in [(2, 'shard="0",replica="http://127.0.0.1:1/s"', 1), (3, 'shard="*",replica="*"', 3)]:
-            shards = [{"id": str(shard), "replicas": ["http://127.0.0.1:1/s"]} for shard in range(count)]
-            call(root.api, "PUT", "/v1/fanouts/f", {"shards": shards, "timeout_ms": 100, "merge": "first"})
-            self.assertEqual(root.metrics()[f'quorate_scatter_replica_health{{fanout="f",{labels},health="healthy"}}'], value)
+    def test_further_leaves_share_the_series_of_their_fan_out_unless_they_fail(self):
+        processes = self.enterContext(Processes())
+        root = Container(processes, "serve", "scatter-gather", "--metrics-objects-max", 2).ready()
+        leaves = processes.start_leaves(lambda _: 0, b'{"n":1}')
+        urls = [f"{leaves}/{shard}" for shard in range(3)] + [f"http://{processes.address()}/down"]
+        shards = [{"id": str(shard), "replicas": [url]} for shard, url in enumerate(urls)]
+        call(root.api, "PUT", "/v1/fanouts/f", {"shards": shards, "timeout_ms": 1000, "merge": {"sum": {"pointer": "/n"}}})
+        named = lambda: {shard for series in root.metrics() for shard in re.findall(r'shard="(.+?)"', series)}
+        self.assertEqual(named(), {"0", "1", "*"})
+        self.assertEqual(root.metrics()['quorate_scatter_replica_health{fanout="f",shard="*",replica="*",health="healthy"}'], 2)
+
+        def has_failing_shard():
+            with contextlib.suppress(OSError):
+                send(root.api, "POST", "/v1/fanouts/f/query", {})
+            return root.metrics().get(f'quorate_scatter_replica_health{{fanout="f",shard="3",replica="{urls[3]}",health="healthy"}}') == 0
+
+        wait_for("the failing shard has its series", has_failing_shard)
+        self.assertEqual(len(named()), 3)

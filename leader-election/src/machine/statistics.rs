@@ -1,14 +1,17 @@
 //! The statistics of the elections, for metrics. They are not replicated, and snapshots do not contain them.
 //!
 //! Each replica counts the events of the entries that it has proposed as the Raft leader. Only the Raft leader reports the
-//! current state.
+//! current state. If there are too many elections, a [`Roster`] chooses those that are reported separately.
 
 use super::election::Election;
 use super::leader_state::ElectionLeaderState;
 use super::store::ElectionStateMachine;
 use super::types::Cause;
+use quorate_core::metrics::roster::{Claim, Rank, Roster};
 use quorate_core::types::{LogTime, MonoInstant, Name};
+use quorate_core::{ignore_poison, lock};
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// The limit on the elections whose events are counted separately, which then need a few MiB.
@@ -34,14 +37,68 @@ pub struct Activity {
     pub losses: [u64; Cause::ALL.len()],
 }
 
+impl Activity {
+    fn merge(&mut self, other: &Self) {
+        self.leaderships += other.leaderships;
+        self.handovers += other.handovers;
+        for (count, other) in self.losses.iter_mut().zip(other.losses) {
+            *count += other;
+        }
+    }
+}
+
+/// The events of one election.
+#[derive(Debug, Default)]
+struct Counters {
+    /// The events since the last scrape.
+    unreported: Activity,
+    /// The events in the series of this election.
+    reported: Activity,
+    /// The leaderships that had begun at the last scrape, in any series.
+    leaderships: u64,
+    /// The time of the last event.
+    last: LogTime,
+}
+
+impl Counters {
+    /// Whether a leader has followed another one since the last scrape.
+    fn has_new_leader(&self) -> bool {
+        let new = self.unreported.leaderships;
+        new > 0 && self.leaderships + new > 1
+    }
+}
+
+/// What a scrape reads and changes.
+#[derive(Debug, Default)]
+struct Series {
+    elections: BTreeMap<Name, Counters>,
+    /// The events that no election has in its own series.
+    others: Activity,
+    roster: Roster<Name>,
+}
+
+impl Series {
+    /// Adds each event since the last scrape to one series.
+    fn report_events(&mut self) {
+        for (name, counters) in &mut self.elections {
+            let events = std::mem::take(&mut counters.unreported);
+            counters.leaderships += events.leaderships;
+            if self.roster.owns_events(name) {
+                counters.reported.merge(&events);
+            } else {
+                self.others.merge(&events);
+            }
+        }
+    }
+}
+
 /// Counts the events of all elections.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// Whether this replica has proposed the entry that is being applied.
     pub(super) is_counting: bool,
-    total: Activity,
-    /// The events of each election, and the time of the last one.
-    elections: BTreeMap<Name, (Activity, LogTime)>,
+    /// A scrape has only a shared reference to the machine. Counting takes no lock.
+    series: Mutex<Series>,
     /// The time of the last search for counters that are no longer needed.
     pruned: LogTime,
 }
@@ -51,11 +108,16 @@ impl Tally {
         if !self.is_counting {
             return;
         }
-        count(&mut self.total);
-        if self.elections.len() < COUNTED_MAX || self.elections.contains_key(election) {
-            let (activity, last) = self.elections.entry(election.clone()).or_default();
-            count(activity);
-            *last = now;
+        let series = ignore_poison(self.series.get_mut());
+        if series.elections.len() < COUNTED_MAX
+            || series.elections.contains_key(election)
+            || series.roster.has_seat(election)
+        {
+            let counters = series.elections.entry(election.clone()).or_default();
+            count(&mut counters.unreported);
+            counters.last = now;
+        } else {
+            count(&mut series.others);
         }
     }
 
@@ -64,8 +126,9 @@ impl Tally {
         if now.saturating_ms_since(self.pruned) > REMOVED_KEPT_MS {
             self.pruned = now;
             let is_recent = |last| now.saturating_ms_since(last) <= REMOVED_KEPT_MS;
-            self.elections
-                .retain(|name, (_, last)| is_recent(*last) || exists(name));
+            ignore_poison(self.series.get_mut())
+                .elections
+                .retain(|name, counters| is_recent(counters.last) || exists(name));
         }
     }
 }
@@ -99,7 +162,7 @@ impl Margin {
     }
 }
 
-/// The current state of an election, or of all elections together.
+/// The current state of an election, or of several together.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Occupancy {
@@ -107,10 +170,10 @@ pub struct Occupancy {
     pub holders: usize,
     /// The number of candidates, including the leaders.
     pub candidates: usize,
-    /// The time since the leader was elected. For all elections, it is the longest.
+    /// The time since the leader was elected. For several elections, it is the longest.
     pub term_age_ms: u64,
-    /// The smallest validity that the leader's session had left at its recent renewals. For all elections, it is the smallest
-    /// of any session.
+    /// The smallest validity that the leader's session had left at its recent renewals. For several elections, it is the
+    /// smallest of any session.
     pub margin: Option<Duration>,
 }
 
@@ -124,11 +187,11 @@ impl Occupancy {
     }
 }
 
-/// The statistics of one election, or of all elections together.
+/// The statistics of one election, or of those without their own series.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ElectionStatistics {
-    /// The election, or `None` for all elections.
+    /// The election, or `None` for the sum.
     pub name: Option<Name>,
     /// The events that this replica has counted.
     pub activity: Activity,
@@ -142,43 +205,45 @@ pub struct ElectionStatistics {
 pub struct Statistics {
     /// The statistics of the elections.
     pub elections: Vec<ElectionStatistics>,
+    /// Whether some elections are only part of the sum.
+    pub is_aggregated: bool,
     /// The name, the current number and the limit of each kind of object. Empty unless this replica is the Raft leader.
     pub capacity: Vec<(&'static str, usize, usize)>,
 }
 
+/// Returns how much an election needs its own series, apart from changes of its leader.
+fn rank_of(election: &Election) -> Rank {
+    if election.leader.is_none() {
+        Rank::Busy
+    } else if election.candidates.len() > 1 {
+        Rank::Active
+    } else {
+        Rank::Quiet
+    }
+}
+
 impl ElectionStateMachine {
-    /// Returns the statistics of each election, or their totals if there are more than `elections_max`. `leading` has the state
-    /// of the Raft leader and the log time, if this replica is that leader.
+    /// Returns the statistics of up to `elections_max` elections, and the sum of the others. `leading` has the state of the Raft
+    /// leader and the log time, if this replica is that leader. Each call counts as a scrape.
     pub fn statistics(
         &self,
         leading: Option<(&ElectionLeaderState, LogTime)>,
         elections_max: usize,
     ) -> Statistics {
-        let elections = if self.elections.len() > elections_max {
-            let occupancy = leading.map(|(leader_state, now)| {
-                let mut all = Occupancy::default();
-                self.elections.iter().for_each(|(_, row)| all.add(row, now));
-                all.margin = leader_state.margins.values().map(Margin::smallest).min();
-                all
-            });
-            vec![ElectionStatistics {
+        let mut series = lock(&self.tally.series);
+        self.assign_seats(&mut series, leading.map(|(_, now)| now), elections_max);
+        series.report_events();
+        let seated = series.roster.seated();
+        let mut elections: Vec<_> = seated
+            .map(|name| self.statistics_of(name, &series, leading))
+            .collect();
+        if series.roster.has_sum() {
+            elections.push(ElectionStatistics {
                 name: None,
-                activity: self.tally.total,
-                occupancy,
-            }]
-        } else {
-            // An idle cluster applies no entries, and therefore prunes nothing.
-            let counted = self.tally.elections.iter().filter_map(|(name, (_, last))| {
-                let age_ms = leading.map_or(0, |(_, now)| now.saturating_ms_since(*last));
-                (age_ms <= REMOVED_KEPT_MS).then_some(name)
+                activity: series.others,
+                occupancy: self.occupancy_of_others(&series.roster, leading),
             });
-            let removed = counted.filter(|name| !self.elections.contains_key(name));
-            let names = self.elections.iter().map(|(name, _)| name).chain(removed);
-            let names = names.take(elections_max);
-            names
-                .map(|name| self.statistics_of(name, leading))
-                .collect()
-        };
+        }
         let capacity = [
             ("elections", self.elections.len(), self.bounds.elections),
             ("sessions", self.sessions.len(), self.bounds.sessions),
@@ -191,13 +256,56 @@ impl ElectionStateMachine {
         let capacity = leading.map_or(Vec::new(), |_| capacity.into());
         Statistics {
             elections,
+            is_aggregated: series.roster.is_exceeded(),
             capacity,
         }
+    }
+
+    fn assign_seats(&self, series: &mut Series, now: Option<LogTime>, elections_max: usize) {
+        let counted = &series.elections;
+        let claim = |key, rank| {
+            let is_unstable = counted.get(key).is_some_and(Counters::has_new_leader);
+            Claim {
+                key,
+                rank: if is_unstable { Rank::Troubled } else { rank },
+                size: 1,
+            }
+        };
+        let existing = self.elections.iter();
+        let existing = existing.map(|(name, row)| claim(name, rank_of(row)));
+        // An idle cluster applies no entries, and therefore prunes nothing.
+        let removed = counted.iter().filter(|(name, counters)| {
+            let age_ms = now.map_or(0, |now| now.saturating_ms_since(counters.last));
+            age_ms <= REMOVED_KEPT_MS && !self.elections.contains_key(name)
+        });
+        // While the existing elections fit, the removed ones get only the seats that are left.
+        let left = elections_max.checked_sub(self.elections.len());
+        let removed = removed.take(left.unwrap_or(usize::MAX));
+        let claims = existing.chain(removed.map(|(name, _)| claim(name, Rank::Idle)));
+        series.roster.assign(now, elections_max, claims);
+    }
+
+    /// Returns the state of the elections without a seat, if there are any and this replica is the Raft leader.
+    fn occupancy_of_others(
+        &self,
+        roster: &Roster<Name>,
+        leading: Option<(&ElectionLeaderState, LogTime)>,
+    ) -> Option<Occupancy> {
+        let (leader_state, now) = leading.filter(|_| roster.is_exceeded())?;
+        let mut others = Occupancy::default();
+        for (name, row) in self.elections.iter() {
+            if !roster.has_seat(name) {
+                others.add(row, now);
+            }
+        }
+        others.margin = leader_state.margins.values().map(Margin::smallest).min();
+        Some(others)
     }
 
     fn statistics_of(
         &self,
         name: &Name,
+        series: &Series,
         leading: Option<(&ElectionLeaderState, LogTime)>,
     ) -> ElectionStatistics {
         let occupancy = leading.map(|(leader_state, now)| {
@@ -209,10 +317,10 @@ impl ElectionStateMachine {
             }
             occupancy
         });
-        let counted = self.tally.elections.get(name);
+        let counted = series.elections.get(name);
         ElectionStatistics {
             name: Some(name.clone()),
-            activity: counted.map(|(activity, _)| *activity).unwrap_or_default(),
+            activity: counted.map_or_else(Activity::default, |counters| counters.reported),
             occupancy,
         }
     }
@@ -250,6 +358,31 @@ mod tests {
     }
 
     #[test]
+    fn an_unstable_election_gets_a_seat_and_no_event_changes_its_series() {
+        let mut machine = ElectionStateMachine::default();
+        machine.tally.is_counting = true;
+        for name in ["a", "b"] {
+            let name = Name::new(name).unwrap();
+            machine.elections.insert(name, Election::default());
+        }
+        let mut scrape_after_term_of = |name: &str| {
+            let name = Name::new(name).unwrap();
+            let tally = &mut machine.tally;
+            tally.count(&name, LogTime(0), |activity| activity.leaderships += 1);
+            let rows = machine.statistics(None, 1).elections;
+            let text = |row: &ElectionStatistics| {
+                let name = row.name.as_ref().map_or("*", Name::as_str);
+                format!("{name}={}", row.activity.leaderships)
+            };
+            rows.iter().map(text).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(scrape_after_term_of("a"), "a=1 *=0");
+        assert_eq!(scrape_after_term_of("b"), "a=1 *=1");
+        assert_eq!(scrape_after_term_of("b"), "b=0 *=2");
+        assert_eq!(scrape_after_term_of("b"), "b=1 *=2");
+    }
+
+    #[test]
     fn the_counters_of_removed_elections_are_bounded_and_expire() {
         let mut tally = Tally {
             is_counting: true,
@@ -259,12 +392,10 @@ mod tests {
         for number in 0..=COUNTED_MAX {
             tally.count(&name(number), LogTime(1), |it| it.leaderships += 1);
         }
-        assert_eq!(
-            (tally.elections.len(), tally.total.leaderships),
-            (COUNTED_MAX, COUNTED_MAX as u64 + 1)
-        );
+        assert_eq!(lock(&tally.series).elections.len(), COUNTED_MAX);
+        assert_eq!(lock(&tally.series).others.leaderships, 1);
         tally.count(&name(1), LogTime(2), |it| it.leaderships += 1);
         tally.prune(LogTime(REMOVED_KEPT_MS + 2), |it| *it == name(0));
-        assert!(tally.elections.keys().eq(&[name(0), name(1)]));
+        assert!(lock(&tally.series).elections.keys().eq(&[name(0), name(1)]));
     }
 }

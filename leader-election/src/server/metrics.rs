@@ -24,8 +24,9 @@ pub(super) async fn collect(node: Node<ElectionStateMachine>, elections_max: usi
             scrape.add("quorate_election_sessions", &[], used as f64);
         }
     }
+    let is_aggregated = statistics.is_aggregated;
+    scrape.raise("quorate_metrics_aggregated", &[], is_aggregated.into());
     for row in &statistics.elections {
-        scrape.raise("quorate_metrics_aggregated", &[], row.name.is_none().into());
         let election = row.name.as_ref().map_or(ALL, Name::as_str);
         let (labels, activity) = (&[election], &row.activity);
         scrape.add(

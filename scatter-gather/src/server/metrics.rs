@@ -2,12 +2,69 @@
 
 use crate::gate::Gate;
 use crate::pool::{TargetHealth, TargetView};
-use crate::root::Root;
+use crate::root::{Root, ShardView, TargetsView};
+use quorate_core::clock;
+use quorate_core::metrics::roster::{Claim, Rank, Roster};
 use quorate_core::metrics::{ALL, Scrape};
+use quorate_core::types::LogTime;
 
-/// Returns the values of `GET /v1/fanouts/{fanout}/targets`. If the process has more than `objects_max` replicas, the replicas
-/// of each fan-out are combined under the label value `*`. If it has more than `objects_max` fan-outs, these are combined too.
-pub(super) fn of_root(root: &Root, objects_max: usize) -> Scrape {
+/// A shard counts as slow from this multiple of the lower quartile of its fan-out. It has its series before its alert fires at 3.
+const SLOW_FACTOR: u64 = 2;
+
+/// The names of a fan-out and of one of its shards.
+type ShardKey = (String, String);
+
+fn key_of(view: &TargetsView, shard: &ShardView) -> ShardKey {
+    (view.fanout.clone(), shard.shard.clone())
+}
+
+/// Returns the average latency of the fastest replica in microseconds, if any has been measured.
+fn fastest_us(shard: &ShardView) -> Option<u64> {
+    let averages = shard.replicas.iter().map(|replica| replica.average_us);
+    averages.filter(|us| *us > 0).min()
+}
+
+/// Returns how much a shard needs its own series. `usual_us` is the latency of the fast shards of its fan-out.
+fn rank_of(shard: &ShardView, usual_us: u64) -> Rank {
+    let is_healthy = |replica: &TargetView| matches!(replica.health, TargetHealth::Healthy);
+    let is_slow = fastest_us(shard).is_some_and(|us| us > usual_us.saturating_mul(SLOW_FACTOR));
+    if !shard.replicas.iter().any(is_healthy) {
+        Rank::Troubled
+    } else if is_slow {
+        Rank::Busy
+    } else if !shard.replicas.iter().all(is_healthy) {
+        Rank::Active
+    } else if shard.replicas.iter().any(|replica| replica.calls > 0) {
+        Rank::Quiet
+    } else {
+        Rank::Idle
+    }
+}
+
+/// Gives seats to whole shards, because their alerts compare all replicas.
+fn assign_seats(roster: &mut Roster<ShardKey>, views: &[TargetsView], replicas_max: usize) {
+    let mut shards = Vec::new();
+    for view in views {
+        let mut latencies: Vec<u64> = view.shards.iter().filter_map(fastest_us).collect();
+        latencies.sort_unstable();
+        let usual_us = latencies.get(latencies.len() / 4).copied().unwrap_or(0);
+        for shard in &view.shards {
+            let size = shard.replicas.len().max(1);
+            shards.push((key_of(view, shard), rank_of(shard, usual_us), size));
+        }
+    }
+    let claims = shards.iter().map(|(key, rank, size)| Claim {
+        key,
+        rank: *rank,
+        size: *size,
+    });
+    roster.assign(Some(LogTime(clock::wall_ms())), replicas_max, claims);
+}
+
+/// Returns the values of `GET /v1/fanouts/{fanout}/targets`. Up to `objects_max` replicas have their own series, and the others of
+/// each fan-out are combined under the label value `*`. Of more than `objects_max` fan-outs, those without such a replica are
+/// combined too.
+pub(super) fn of_root(root: &Root, roster: &mut Roster<ShardKey>, objects_max: usize) -> Scrape {
     let mut scrape = Scrape::default();
     let admission = root.admission();
     scrape.add(
@@ -21,17 +78,15 @@ pub(super) fn of_root(root: &Root, objects_max: usize) -> Scrape {
         admission.bytes() as f64,
     );
     let views = Vec::from_iter(root.fanouts().iter().map(|fanout| fanout.targets()));
-    let shards = views.iter().flat_map(|view| &view.shards);
-    let is_total = shards
-        .map(|shard| shard.replicas.len().max(1))
-        .sum::<usize>()
-        > objects_max;
-    scrape.raise("quorate_metrics_aggregated", &[], is_total.into());
+    assign_seats(roster, &views, objects_max);
+    let is_aggregated = roster.is_exceeded();
+    scrape.raise("quorate_metrics_aggregated", &[], is_aggregated.into());
     for view in &views {
-        let fanout = if views.len() > objects_max {
-            ALL
-        } else {
+        let has_seat = |shard: &ShardView| roster.has_seat(&key_of(view, shard));
+        let fanout = if views.len() <= objects_max || view.shards.iter().any(has_seat) {
             &view.fanout
+        } else {
+            ALL
         };
         scrape.raise(
             "quorate_scatter_map_version",
@@ -50,10 +105,12 @@ pub(super) fn of_root(root: &Root, objects_max: usize) -> Scrape {
             scrape.raise("quorate_scatter_budget_ratio", &[fanout, budget], ratio);
         }
         for shard in &view.shards {
+            let is_total = !has_seat(shard);
             for replica in &shard.replicas {
-                let labels = match is_total {
-                    true => [fanout, ALL, ALL],
-                    false => [fanout, &shard.shard, &replica.url],
+                let labels = if is_total {
+                    [fanout, ALL, ALL]
+                } else {
+                    [fanout, &shard.shard, &replica.url]
                 };
                 add_replica(&mut scrape, labels, replica);
                 // A sum of these counters would decrease when a replica is removed.

@@ -6,9 +6,10 @@ use crate::api::grpc::SERVICE;
 use crate::root::Root;
 use crate::server::watch::watch;
 use crate::server::{metrics, upstream};
+use quorate_core::lock;
 use quorate_core::runtime::{ClusterInfo, Failure, StartContext, StartedService};
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// Returns a root that serves the fan-outs in `QUORATE_FANOUTS_FILE` and those that clients define over its API. It reloads the
 /// file when it changes.
@@ -21,9 +22,10 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
     let hosts = upstream::hosts(settings, None)?;
     let root = Root::with_hosts(hosts, token);
     let measured = Arc::clone(&root);
+    let roster = Mutex::default();
     starting
         .metrics
-        .collect_with(move |max| ready(metrics::of_root(&measured, max)));
+        .collect_with(move |max| ready(metrics::of_root(&measured, &mut lock(&roster), max)));
     let definable = settings.fanouts_api || starting.api.ip().is_loopback();
     let api = Api::new(Arc::clone(&root), definable);
     let mut service = StartedService::new(api.router()?, &[SERVICE], Some(api.dashboard()));

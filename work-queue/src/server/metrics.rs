@@ -23,8 +23,14 @@ pub(super) async fn collect(node: QueueNode, queues_max: usize) -> Scrape {
             scrape.add("quorate_queue_sessions", &[], used as f64);
         }
     }
+    for (state, queues) in [
+        ("active", statistics.aggregated_active),
+        ("idle", statistics.aggregated_idle),
+    ] {
+        scrape.add("quorate_queue_aggregated_queues", &[state], queues as f64);
+        scrape.raise("quorate_metrics_aggregated", &[], (queues > 0).into());
+    }
     for row in &statistics.queues {
-        scrape.raise("quorate_metrics_aggregated", &[], row.name.is_none().into());
         let queue = row.name.as_ref().map_or(ALL, Name::as_str);
         add_activity(&mut scrape, queue, &row.activity);
         if let Some(backlog) = &row.backlog {
@@ -126,10 +132,11 @@ fn add_backlog(scrape: &mut Scrape, queue: &str, backlog: &Backlog) {
     for (state, count) in states.into_iter().zip(backlog.workers) {
         scrape.add("quorate_queue_workers", &[queue, state], count as f64);
     }
-    if let Some(rules) = &backlog.waiting {
+    // The sum does not know most rules, so a zero would be wrong.
+    if queue != ALL {
         scrape.declare("quorate_queue_waiting", &[queue]);
-        for rule in rules {
-            scrape.raise("quorate_queue_waiting", &[queue, &rule.to_string()], 1.0);
-        }
+    }
+    for rule in &backlog.waiting {
+        scrape.raise("quorate_queue_waiting", &[queue, &rule.to_string()], 1.0);
     }
 }

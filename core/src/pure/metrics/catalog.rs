@@ -149,20 +149,21 @@ macro_rules! areas {
 
 areas! {
     "Work queue" ["work-queue serve"] {
-        Gauge, "quorate_queue_jobs" [QUEUE, listed("state", &["ready", "delayed", "blocked", "leased", "completed", "dead", "cancelled"])] "Stored jobs by state." "Many ready jobs: add workers. Dead jobs: read their errors, then run `quorate queue redrive`.";
+        Gauge, "quorate_queue_jobs" [QUEUE, listed("state", &["ready", "delayed", "blocked", "leased", "completed", "dead", "cancelled"])] "Stored jobs by state." "Many ready jobs: add workers. Dead jobs: run `quorate queue causes`, then `quorate queue redrive`.";
         Gauge, "quorate_queue_depth" [QUEUE] "Jobs that run or could start now, for autoscalers. Ready jobs do not count while the queue is paused, or beyond its concurrency limit." "Add workers.";
         Gauge, "quorate_queue_oldest_job_age_seconds" [QUEUE, listed("state", &["ready", "delayed", "blocked", "leased", "dead"])] "Time since the oldest job in a state was enqueued." "Look at `quorate_queue_waiting`, or run `quorate why QUEUE`.";
-        Gauge, "quorate_queue_waiting" [QUEUE, listed("reason", &["no_worker", "paused", "concurrency", "rate", "resources", "quarantine", "dependency", "delayed"])] "1 while this rule holds jobs of the queue back, as in `quorate why`. `no_worker` is also 1 for a healthy queue whose workers are all busy. Absent above the limit on objects." "`quorate why QUEUE` names the remedy.";
+        Gauge, "quorate_queue_waiting" [QUEUE, listed("reason", &["no_worker", "paused", "concurrency", "rate", "resources", "quarantine", "dependency", "delayed", "memory", "disk", "moved", "dead_letters", "isolation"])] "1 while this rule holds jobs of the queue back, as in `quorate why`. `no_worker` is also 1 for a healthy queue whose workers are all busy. A moved queue is also `paused`. The sum `*` has only `moved` and `dead_letters`, while they are 1." "`quorate why QUEUE` names the remedy.";
         Gauge, "quorate_queue_size_bytes" [QUEUE] "Size of the jobs that count toward `max_bytes`." "Add workers, or move large payloads to the blob store.";
         Gauge, "quorate_queue_limit_used_ratio" [QUEUE, listed("limit", &["max_jobs", "max_bytes", "concurrency"])] "Used share of a limit of the queue, or 0 if the limit is not set." "At 1, jobs are rejected or wait. Add workers, or raise the limit.";
         Gauge, "quorate_queue_workers" [QUEUE, listed("state", &["active", "probation", "quarantined"])] "Workers that have requested work from the queue and have a session. The session of a crashed worker lasts five more minutes." "Quarantined workers: run `quorate workers`.";
         Counter, "quorate_queue_enqueued_total" [QUEUE] "New jobs, without duplicates." "If more jobs arrive than finish, add workers.";
         Counter, "quorate_queue_leases_total" [QUEUE] "Granted leases, each of which begins an attempt." "If it exceeds the enqueued jobs, look at the outcomes of the attempts.";
         Counter, "quorate_queue_attempts_total" [QUEUE, listed("outcome", &["completed", "failed", "lost", "released", "unclaimed", "stalled", "cancelled"])] "Ended attempts. `lost` means that the lease has expired." "Failed: read the errors of the jobs. Lost: workers crash, or are too busy to send heartbeats.";
-        Counter, "quorate_queue_finished_total" [QUEUE, listed("state", &["completed", "dead", "cancelled"])] "Jobs that have reached a final state." "Dead jobs: read their errors, then run `quorate queue redrive`.";
+        Counter, "quorate_queue_finished_total" [QUEUE, listed("state", &["completed", "dead", "cancelled"])] "Jobs that have reached a final state." "Dead jobs: run `quorate queue causes`, then `quorate queue redrive`.";
         Histogram(JOB_SECONDS), "quorate_queue_wait_seconds" [QUEUE] "Time for which a job was ready before it was leased." "Add workers.";
         Histogram(JOB_SECONDS), "quorate_queue_lease_seconds" [QUEUE] "Time from the grant of a lease to its end, with any outcome." "If it exceeds the run time, attempts hang or are lost. Set `stall_ms`, or lower `lease_ms`.";
         Histogram(JOB_SECONDS), "quorate_queue_run_seconds" [QUEUE] "Duration of the attempts that completed their jobs." "Profile the workers, or split the jobs.";
+        Gauge, "quorate_queue_aggregated_queues" [listed("state", &["active", "idle"])] "Queues that have no series of their own, and are part of the sum `*`. Active ones have unfinished jobs, or events since the last scrape." "Active: raise `QUORATE_METRICS_OBJECTS_MAX`.";
         Gauge, "quorate_queue_sessions" [] "Open sessions of workers." "Let HTTP workers reuse their sessions.";
         Gauge, "quorate_queue_capacity_used_ratio" [listed("limit", &["queues", "sessions", "batches", "schedules", "pipelines", "runs", "unused_folders"])] "Used share of a fixed limit of the cluster." "Delete what is no longer used, or start another cluster. Unused folders: shorten the keep time of files, because their deletion is delayed at 1.";
         Gauge, "quorate_blobs_files" [listed("state", &["used", "unused"])] "Files of this cluster in the blob store, as the last cleanup has counted them. Unused ones wait for the end of the keep time." "Used: shorten the retention of jobs. Unused: shorten the keep time with `quorate blobs configure`.";
@@ -238,9 +239,9 @@ areas! {
         Gauge, "quorate_scatter_replica_calls_in_flight" [FANOUT, SHARD, REPLICA] "Calls in flight to a replica." "Add replicas to the shard.";
         Gauge, "quorate_scatter_replica_connections" [FANOUT, SHARD, REPLICA] "Open connections to the host of a replica." "Use HTTP/2 or gRPC for the leaves.";
         Gauge, "quorate_scatter_replica_consecutive_failures" [FANOUT, SHARD, REPLICA] "Failures of a replica since its last success." "Read the log of that leaf.";
-        Counter, "quorate_scatter_replica_calls_total" [FANOUT, SHARD, REPLICA] "Calls to a replica that have ended and were not cancelled. Absent above the limit on objects." "If one shard gets most calls, check the keys of the requests.";
-        Counter, "quorate_scatter_replica_failures_total" [FANOUT, SHARD, REPLICA] "Failed calls to a replica. Absent above the limit on objects." "Read the log of that leaf.";
-        Counter, "quorate_scatter_replica_ejections_total" [FANOUT, SHARD, REPLICA] "Ejections of a replica. Absent above the limit on objects." "Read the log of that leaf.";
+        Counter, "quorate_scatter_replica_calls_total" [FANOUT, SHARD, REPLICA] "Calls to a replica that have ended and were not cancelled. Absent from the sum `*`." "If one shard gets most calls, check the keys of the requests.";
+        Counter, "quorate_scatter_replica_failures_total" [FANOUT, SHARD, REPLICA] "Failed calls to a replica. Absent from the sum `*`." "Read the log of that leaf.";
+        Counter, "quorate_scatter_replica_ejections_total" [FANOUT, SHARD, REPLICA] "Ejections of a replica. Absent from the sum `*`." "Read the log of that leaf.";
         Counter, "quorate_scatter_ejections_total" [] "Ejections of all replicas." "The log names the replica.";
         Gauge, "quorate_scatter_calls_in_flight" [] "Calls in flight of all fan-outs." "Add roots, or lower `timeout_ms`.";
         Gauge, "quorate_scatter_in_flight_bytes" [] "Answers of leaves in the memory of this root." "Let the leaves return less, or add roots.";

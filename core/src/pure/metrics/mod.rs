@@ -8,10 +8,12 @@
 pub mod catalog;
 mod distribution;
 pub mod exposition;
+#[doc(hidden)]
+pub mod roster;
 mod scrape;
 
 pub use distribution::{AtomicDistribution, Distribution};
 pub use scrape::{Format, Sample, Scrape};
 
-/// The value of a label that stands for all queues, elections or leaves together. No name can equal it.
+/// The value of a label that stands for all queues, elections or leaves without their own series. No name can equal it.
 pub const ALL: &str = "*";

@@ -200,7 +200,7 @@ settings! {
     log_format: Option<LogFormat> { "QUORATE_LOG_FORMAT" "FORMAT" Fallback::None, ALL }
     /// log filter in the format of RUST_LOG: info, debug, quorate_core=trace, …
     log: String { "RUST_LOG" "FILTER" Fallback::Text("info"), ALL }
-    /// limit on the queues, elections, fan-outs or leaves that have their own series in /metrics; above it, they are added up
+    /// limit on the queues, elections, fan-outs or leaves that have their own series in /metrics; above it, the least active ones are added up
     metrics_objects_max: u32 { "QUORATE_METRICS_OBJECTS_MAX" "N" Fallback::Text("100"), SERVE }
     /// log each request to the API
     access_log: bool { "QUORATE_ACCESS_LOG" "BOOL" Fallback::Text("0"), SERVE }

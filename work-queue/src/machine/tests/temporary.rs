@@ -164,15 +164,15 @@ fn statistics_leave_temporary_queues_out() {
     rig.run(enqueue("a", job("a"))).unwrap();
     for command in [broadcast("q", job("a")), declare("q", 1)] {
         rig.run(command).unwrap();
-        for (queues_max, label) in [(0, None), (1, Some(name("a")))] {
-            let rows = rig.machine.statistics(Some(rig.now), queues_max).queues;
-            let rows = rows
-                .into_iter()
-                .map(|it| (it.name, it.activity.enqueued, it.backlog.unwrap().depth));
-            assert_eq!(Vec::from_iter(rows), [(label, 1, 1)]);
-        }
+        let rows = rig.machine.statistics(Some(rig.now), 0).queues;
+        let rows = rows
+            .into_iter()
+            .map(|it| (it.name, it.activity.enqueued, it.backlog.unwrap().depth));
+        assert_eq!(Vec::from_iter(rows), [(None, 1, 1)]);
         assert_eq!(rig.machine.flows(10).len(), 1);
     }
+    let statistics = rig.machine.statistics(Some(rig.now), 1);
+    assert_eq!(statistics.aggregated_active + statistics.aggregated_idle, 0);
 }
 
 #[test]
