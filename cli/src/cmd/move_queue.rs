@@ -11,7 +11,7 @@ use quorate_core::runtime::Settings;
 use quorate_core::signals::EndSignals;
 use quorate_core::text::{count, on_one_line};
 use quorate_core::types::Name;
-use quorate_work_queue::moving::{Cluster, LATE, Move, Plan, Step, Totals};
+use quorate_work_queue::moving::{Cluster, LATE, Move, Plan, Step, Totals, dead_jobs_advice};
 use quorate_work_queue::{Blobs, limits};
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
@@ -148,7 +148,10 @@ impl Options {
         let to = &self.to_context;
         if totals.died > 0 {
             let jobs = count(totals.died, "job");
-            screen.warn(&format!("{from} keeps {jobs} that died during the move"));
+            let advice = dead_jobs_advice(self.queue.as_str(), from);
+            screen.warn(&format!(
+                "{from} keeps {jobs} that died during the move; {advice}"
+            ));
         }
         if totals.removed > 0 {
             let jobs = count(totals.removed, "job");

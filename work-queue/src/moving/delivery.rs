@@ -4,9 +4,9 @@
 //! the key may belong to the cancelled job that a move in the other direction has left. Such a job is therefore read.
 
 use super::job::JobCopy;
-use super::page::{is_cancelled, waits_for};
+use super::page::{is_cancelled, is_pause};
 use super::{Bug, Cluster, IN_FLIGHT_MAX};
-use crate::machine::{Blob, Command, JobId, JobView, NewJob, Reply, Rule, State, unexpected_reply};
+use crate::machine::{Blob, Command, JobId, JobView, NewJob, Reply, State, unexpected_reply};
 use crate::queue::jobs::{Enqueued, split};
 use crate::service::RequestContext;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -171,7 +171,7 @@ fn replaces(other: &JobView, copy: &NewJob) -> bool {
         one.uri == other.uri || !one.sha256.is_empty() && one.sha256 == other.sha256
     };
     other.state != State::Dead
-        && !waits_for(other, Rule::Paused)
+        && !other.waiting.iter().any(|reason| is_pause(reason.rule))
         && other.ready_at <= copy.not_before
         && other.job.payload == copy.payload
         && other.job.inputs.len() == copy.inputs.len()

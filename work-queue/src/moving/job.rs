@@ -1,6 +1,6 @@
 //! The job that the target gets for a job of the source.
 
-use super::{Bug, RECOGNIZED};
+use super::{Bug, RECOGNIZED, page};
 use crate::machine::{Blob, Dedupe, DedupeUntil, JobId, JobRules, JobView, NewJob};
 use quorate_core::planted::is_active;
 use quorate_core::types::LogTime;
@@ -72,7 +72,7 @@ fn is_copy(job: &NewJob) -> bool {
 /// Returns a waiting job with those of its options that still apply.
 fn remainder(view: &JobView, now: LogTime) -> NewJob {
     let (mut job, old) = (view.job.clone(), view.job.rules());
-    let has_begun = !view.attempts.is_empty();
+    let has_begun = page::has_begun(view);
     let age_ms = now.saturating_ms_since(view.enqueued);
     let (has_key, dedupe) = match old.dedupe {
         Some(Dedupe::WindowMs(ms)) if ms > age_ms => (true, Some(Dedupe::WindowMs(ms - age_ms))),

@@ -1,20 +1,23 @@
 //! Moves the waiting jobs of a queue to another cluster, for `quorate queue move`.
 //!
-//! The source is paused. Each step lists its oldest waiting jobs, enqueues their copies in the target, and then cancels exactly
+//! The source is paused, and marked as moved. Each step lists its oldest waiting jobs, enqueues their copies in the target, and then cancels exactly
 //! those jobs. A move stores nothing of its own: after a crash, the next one lists the same jobs, and the target recognizes their
 //! copies for an hour. It needs only requests that version 0.1.1 has.
 
 mod cancel;
+mod dead;
 mod delivery;
 mod files;
 mod job;
 mod obstacles;
 mod page;
+mod pause;
 mod plan;
 mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use dead::dead_jobs_advice;
 pub use plan::Plan;
 
 use crate::blobs::Blobs;
@@ -96,6 +99,14 @@ impl Cluster {
 fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.code == Code::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Returns `None` if the cluster, or a server on the way to it, is too old for the request.
+fn supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if matches!(error.code, Code::Unimplemented | Code::LevelNotActive) => Ok(None),
         result => result.map(Some),
     }
 }

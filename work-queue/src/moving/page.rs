@@ -18,7 +18,17 @@ pub(super) fn is_cancelled(job: &JobView) -> bool {
     job.state == State::Cancelled || job.cancel_requested || waits_for(job, Rule::Cancelling)
 }
 
-pub(super) fn waits_for(job: &JobView, rule: Rule) -> bool {
+/// Whether a job has had an attempt, even if its history is shortened.
+pub(super) fn has_begun(job: &JobView) -> bool {
+    job.attempt_count > 0 || !job.attempts.is_empty()
+}
+
+/// Whether a rule is a pause, by an operator or by a move.
+pub(super) fn is_pause(rule: Rule) -> bool {
+    matches!(rule, Rule::Paused | Rule::Moved)
+}
+
+fn waits_for(job: &JobView, rule: Rule) -> bool {
     job.waiting.iter().any(|it| it.rule == rule)
 }
 

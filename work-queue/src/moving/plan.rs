@@ -4,11 +4,12 @@ use super::cancel::Canceller;
 use super::delivery::Delivery;
 use super::files::FileCopier;
 use super::job::JobCopy;
-use super::page::Page;
+use super::page::{Page, has_begun, is_pause};
+use super::pause::{self, PausedBy};
 use super::settings::{self, TargetQueue};
-use super::{Bug, Cluster, LATE, Move, Totals, obstacles};
+use super::{Bug, Cluster, LATE, Move, Totals, dead, obstacles, supported};
 use crate::check;
-use crate::machine::{Command, JobView, NewJob, QueueView, Rule, limits};
+use crate::machine::{Command, JobView, NewJob, QueueView, limits};
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::planted::is_active;
@@ -36,6 +37,7 @@ pub struct Plan {
     target: Cluster,
     source_id: String,
     queue: QueueView,
+    paused_by: PausedBy,
     /// The queue in the target, and then its dead-letter queues.
     chain: Vec<TargetQueue>,
     files: FileCopier,
@@ -82,7 +84,7 @@ async fn id_of(cluster: &Cluster) -> Result<String, Error> {
 
 /// Whether a job has waited in a paused queue for so long that the target may have forgotten its copy.
 pub(super) fn is_late(job: &JobView, now: LogTime) -> bool {
-    let mut pauses = job.waiting.iter().filter(|it| it.rule == Rule::Paused);
+    let mut pauses = job.waiting.iter().filter(|reason| is_pause(reason.rule));
     pauses.any(|it| now.saturating_ms_since(it.since.max(job.enqueued)) >= crate::millis(LATE))
 }
 
@@ -108,8 +110,19 @@ impl Plan {
         // The client learns the machine level from this request.
         target.named(target.client.service().cluster().await)?;
         let mut warnings = Vec::new();
+        let chain = settings::choose(&source, &target, &queue, &mut warnings).await?;
+        // Causes and marks have the same machine level, so the response also shows whether a move would have marked the queue.
+        let causes = if queue.held_dead > 0 || (queue.paused && queue.moved_to.is_none()) {
+            source.named(supported(source.client.causes(queue.name.as_str()).await))?
+        } else {
+            None
+        };
+        let paused_by = PausedBy::of(&queue, causes.is_some(), &chain[0]);
+        warnings.extend(paused_by.warning(&source.name, &target.name, &chain[0]));
+        warnings.extend(dead::warnings(&queue, causes.as_ref(), &source.name));
         let mut plan = Self {
-            chain: settings::choose(&source, &target, &queue, &mut warnings).await?,
+            chain,
+            paused_by,
             files: FileCopier::new(source.clone(), target.clone()),
             first_with_files: None,
             totals: Totals::default(),
@@ -128,7 +141,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Configures the target, and pauses the source.
+    /// Configures the target, and pauses the source. The target is paused too if an operator has paused the source.
     pub async fn start(mut self) -> Result<Move, Error> {
         let (source, target, queue) = (self.source, self.target, self.queue.name);
         // These two steps also show that the caller may write to the target, before the work in the source stops.
@@ -141,8 +154,11 @@ impl Plan {
                 target.named(configured.await)?;
             }
         }
+        if self.paused_by == PausedBy::Operator {
+            target.named(target.client.pause(queue.as_str()).await)?;
+        }
         if !is_active(Bug::SourceNotPaused) {
-            source.named(source.client.pause(queue.as_str()).await)?;
+            pause::stop_source(&source, &queue, &target.name).await?;
         }
         Ok(Move {
             canceller: Canceller::new(source.client.clone(), queue.clone()),
@@ -178,7 +194,7 @@ impl Plan {
                 self.totals.jobs_with_files += u64::from(!view.job.inputs.is_empty());
                 survey.bytes += copy.job.bytes() as u64;
                 survey.count_key(&copy.job);
-                survey.begun += u64::from(!view.attempts.is_empty());
+                survey.begun += u64::from(has_begun(view));
                 survey.with_origin += u64::from(view.origin.is_some());
                 survey.memory += COPY_MEMORY + (copy.job.bytes() - copy.job.payload.len()) as u64;
                 if self.first_with_files.is_none() && !view.job.inputs.is_empty() {
@@ -296,12 +312,6 @@ impl Plan {
             ),
         );
         warn(
-            existing.is_some_and(|it| it.paused),
-            format!(
-                "queue {name} is paused in {to}; start it with `quorate queue resume {name} --context {to}`"
-            ),
-        );
-        warn(
             survey.begun > 0,
             format!(
                 "the attempts and checkpoints of {} stay in {from}, so the work starts from the beginning",
@@ -316,10 +326,10 @@ impl Plan {
             ),
         );
         warn(
-            self.queue.held_dead > 0,
+            survey.with_origin > 0 && self.queue.is_dead_letter_queue,
             format!(
-                "{from} keeps {}; to move dead jobs, run `quorate queue redrive {name} --context {from}`, and move the queue again",
-                count(self.queue.held_dead, "dead job")
+                "{to} cannot group moved dead letters by cause, or return them to their queues; to return them first, run \
+                 `quorate queue redrive {name} --to-origin --context {from}`"
             ),
         );
         if let Some(uri) = &self.files.outside {

@@ -20,8 +20,32 @@ impl TargetQueue {
     pub(super) fn has_settings(&self) -> bool {
         self.existing
             .as_ref()
-            .is_some_and(|it| it.settings == self.settings)
+            .is_some_and(|queue| as_configured(&queue.settings) == self.settings)
     }
+}
+
+/// Returns the settings of a view without the default retention of dead jobs, which only a cluster of machine level 4 reports.
+fn as_configured(settings: &Settings) -> Settings {
+    Settings {
+        dead_retention_ms: settings.own_dead_retention_ms(),
+        ..settings.clone()
+    }
+}
+
+/// Returns the settings of a view as a cluster of this machine level takes them. Level 0 is unknown.
+pub(super) fn for_level(settings: &Settings, level: u16) -> Settings {
+    let mut settings = as_configured(settings);
+    if is_old(level)
+        && let Some(ms) = settings.dead_retention_ms.take()
+    {
+        settings.retention_ms.dead = ms;
+    }
+    settings
+}
+
+/// Whether a machine level lacks `dead_retention_ms` and the filter `origin`.
+fn is_old(level: u16) -> bool {
+    (1..limits::OUTAGE_LEVEL).contains(&level)
 }
 
 /// Whether these are the settings of a queue that a job or a worker has created.
@@ -38,6 +62,18 @@ fn differences(one: &Settings, other: &Settings) -> String {
     Vec::from_iter(different.map(|(name, _)| name.as_str())).join(", ")
 }
 
+/// Says how dead letters get to the target. Those that move with the dead-letter queue lose their origin and their error.
+fn dead_letters_advice(source: &Cluster, dead_letter_queue: &Name, origin: &Name) -> String {
+    if is_old(source.client.service().known_level()) {
+        return "to take them along, move that queue too".to_owned();
+    }
+    format!(
+        "to take those of {origin} along as new jobs, run `quorate queue redrive {dead_letter_queue} --origin {origin} --context {}`, \
+         and move {origin} again",
+        source.name
+    )
+}
+
 /// Returns the queue, followed by its chain of dead-letter queues. Each gets the settings of the source, unless somebody has
 /// configured it in the target.
 pub(super) async fn choose(
@@ -47,6 +83,7 @@ pub(super) async fn choose(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<TargetQueue>, Error> {
     let (from, to) = (&source.name, &target.name);
+    let level = target.client.service().known_level();
     let (mut chain, mut next) = (Vec::<TargetQueue>::new(), Some(queue.clone()));
     while let Some(queue) = next.take() {
         let (name, waiting) = (queue.name, queue.counts.waiting());
@@ -56,18 +93,33 @@ pub(super) async fn choose(
             NotEmpty,
             "queue {name} is temporary in {to}, and could lose jobs; delete it there"
         );
-        let own = existing.as_ref().map(|it| &it.settings);
-        let settings = own.filter(|it| !is_default(it)).unwrap_or(&queue.settings);
-        if *settings != queue.settings {
-            let fields = differences(settings, &queue.settings);
+        let carried = for_level(&queue.settings, level);
+        let own = existing
+            .as_ref()
+            .map(|queue| as_configured(&queue.settings));
+        let settings = own
+            .filter(|own| !is_default(own))
+            .unwrap_or_else(|| carried.clone());
+        if settings != carried {
+            let fields = differences(&settings, &carried);
             warnings.push(format!(
                 "queue {name} keeps its own settings in {to}, which differ in {fields}"
             ));
         }
-        if !chain.is_empty() && waiting > 0 {
+        if is_old(level) && settings.ages_dead_jobs() && queue.settings.dead_retention_ms.is_some()
+        {
+            warnings.push(format!(
+                "queue {name} keeps its dead jobs for only one day in {to}, until that cluster has machine level {}",
+                limits::OUTAGE_LEVEL
+            ));
+        }
+        if let Some(origin) = chain.last().map(|origin| &origin.name)
+            && waiting > 0
+        {
             let jobs = count(waiting, "job");
             warnings.push(format!(
-                "the dead-letter queue {name} keeps its {jobs} in {from}; move that queue too"
+                "the dead-letter queue {name} keeps its {jobs} in {from}; list them with `quorate jobs list {name} --context {from}`; {}",
+                dead_letters_advice(source, &name, origin)
             ));
         }
         if let Some(dead_letter) = &queue.settings.dead_letter
@@ -77,7 +129,7 @@ pub(super) async fn choose(
         }
         chain.push(TargetQueue {
             name,
-            settings: settings.clone(),
+            settings,
             existing,
         });
     }

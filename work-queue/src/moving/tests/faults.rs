@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 /// A service whose requests fail after a number of them.
 #[derive(Clone)]
-struct Faulty {
+pub(super) struct Faulty {
     inner: Arc<dyn QueueService>,
     /// Each request takes one before its effect, and a command another one after it.
     credit: Arc<AtomicI64>,
     cancels: bool,
-    /// The error with which an older cluster rejects a list of jobs to cancel.
-    old: Option<Code>,
+    /// The error with which an older cluster rejects a list of jobs to cancel, a mark, and the query for causes.
+    pub(super) old: Option<Code>,
     id: Option<&'static str>,
 }
 
 impl Faulty {
-    fn around(cluster: &Cluster, change: impl FnOnce(&mut Self)) -> Cluster {
+    pub(super) fn around(cluster: &Cluster, change: impl FnOnce(&mut Self)) -> Cluster {
         let mut service = Self {
             inner: cluster.client.service(),
             credit: Arc::new(i64::MAX.into()),
@@ -46,7 +46,8 @@ impl Faulty {
 impl QueueService for Faulty {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
         let is_list = matches!(command, Command::CancelListed { .. });
-        if let Some(code) = self.old.filter(|_| is_list) {
+        let is_mark = matches!(command, Command::MarkMoved { .. });
+        if let Some(code) = self.old.filter(|_| is_list || is_mark) {
             return Err(Error::new(code, "an old cluster"));
         }
         let is_allowed = self.cancels || !(is_list || matches!(command, Command::CancelJob { .. }));
@@ -57,6 +58,9 @@ impl QueueService for Faulty {
     }
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
+        if let (Some(code), Query::Causes { .. }) = (self.old, &query) {
+            return Err(Error::new(code, "an old cluster"));
+        }
         self.spend()?;
         let mut answer = self.inner.query(caller, query).await?;
         if let (Answer::BlobStore(view), Some(id)) = (&mut answer, self.id) {
@@ -159,7 +163,7 @@ async fn fail_each_request(has_crashed: bool, old: Option<Code>) -> Result<(), S
 }
 
 /// Copies the first page, and cancels none of its jobs.
-async fn interrupt(from: &Cluster, to: &Cluster, id: Option<&'static str>) {
+pub(super) async fn interrupt(from: &Cluster, to: &Cluster, id: Option<&'static str>) {
     let from = Faulty::around(from, |it| (it.cancels, it.id) = (false, id));
     finish(&mut start("q", &from, to).await.unwrap())
         .await

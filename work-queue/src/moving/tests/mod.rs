@@ -2,6 +2,7 @@
 
 mod content;
 mod faults;
+mod leftovers;
 mod refusals;
 
 use super::*;
