@@ -1,6 +1,6 @@
 //! One request for a page: its user, and the parts that all pages share.
 
-use super::format::{Html, Instant as _, sentence};
+use super::format::{Html, Instant as _, Number as _, sentence};
 use super::prefix::Prefix;
 use super::site::{Site, host, prefix};
 use crate::access::Role;

@@ -126,6 +126,12 @@ impl History {
         self.now
     }
 
+    /// Returns the kinds that have no room for another series.
+    pub(super) fn full_kinds(&self) -> Vec<&'static str> {
+        let full = self.kinds.iter().filter(|(_, all)| all.len() >= SERIES_MAX);
+        full.map(|(kind, _)| *kind).collect()
+    }
+
     /// Sets the time of the next samples.
     pub fn advance(&mut self, now: LogTime) {
         // A clock that is set back must not stop the history until it has caught up.

@@ -21,6 +21,7 @@ pub use rest::ApiDoc;
 pub(super) use rest::router;
 
 use super::Pattern;
+use super::dashboard::Number as _;
 use crate::access::{Role, Scope};
 use crate::clock;
 use crate::error::Error;
@@ -40,7 +41,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// The hints of a sampler end after this number of failed samples in a row, because their evidence is stale.
 const FAILURES_MAX: u32 = 3;
 
-/// The limit on the hints of one kind. A longer list would not be read.
+/// The limit on the hints of one kind. A longer list would not be read. One more hint counts the others.
 const HINTS_MAX: usize = 50;
 
 /// An anomaly with its evidence.
@@ -163,6 +164,11 @@ impl Monitor {
         self.started
     }
 
+    /// Returns the kinds of series of which the history may lack some, because it has reached [`SERIES_MAX`].
+    pub(super) fn full_kinds(&self) -> Vec<&'static str> {
+        lock(&self.state).history.full_kinds()
+    }
+
     /// Returns the hints that a caller may read, oldest first.
     pub(super) fn hints(&self, caller: &RequestContext) -> Vec<Hint> {
         let mut hints = Vec::from_iter(lock(&self.state).hints.values().flatten().cloned());
@@ -192,6 +198,7 @@ impl Monitor {
             let old = state.hints.remove(kind).unwrap_or_default();
             let of_kind = || found.iter().filter(|hint| hint.kind == kind);
             let mut new = Vec::from_iter(of_kind().take(HINTS_MAX).cloned());
+            new.extend(omitted(kind, of_kind().count()));
             for hint in &mut new {
                 let known = hint.find_in(&old);
                 hint.since = known.map_or(now, |known| known.since);
@@ -216,6 +223,20 @@ impl Monitor {
     }
 }
 
+/// Returns the hint that counts those of a kind which exceed [`HINTS_MAX`]. It names none, because each reader sees it.
+fn omitted(kind: &'static str, found: usize) -> Option<Hint> {
+    let omitted = found.checked_sub(HINTS_MAX).filter(|count| *count > 0)?;
+    Some(Hint {
+        kind,
+        subject: "this list".to_owned(),
+        problem: format!("omits {} of the kind {kind}", omitted.of("further hint")),
+        detail: format!("A server keeps {HINTS_MAX} hints of each kind."),
+        remedy: "resolve the listed ones, and the others take their places",
+        evidence: vec![("omitted", omitted as u64)],
+        ..Hint::default()
+    })
+}
+
 /// Returns the median of some numbers. Of two in the middle, it returns the lower one.
 pub fn median(numbers: impl IntoIterator<Item = u64>) -> Option<u64> {
     let mut numbers = Vec::from_iter(numbers);
@@ -228,6 +249,15 @@ mod tests {
     use super::*;
     use crate::error::Code;
     use std::sync::atomic::{AtomicU32, Ordering};
+
+    #[test]
+    fn the_hints_above_the_limit_are_counted() {
+        assert_eq!(omitted("test", HINTS_MAX), None);
+        assert_eq!(
+            omitted("test", HINTS_MAX + 3).unwrap().problem,
+            "omits 3 further hints of the kind test"
+        );
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_hint_survives_two_failed_samples_but_not_three() {
@@ -249,7 +279,7 @@ mod tests {
         let monitor = Monitor::new(Pattern::WorkQueue);
         tokio::spawn(Sampler::new(&["test"], sample, examine).run(&monitor));
         tokio::time::sleep(SAMPLE_INTERVAL / 2).await;
-        for expected in [HINTS_MAX, HINTS_MAX, HINTS_MAX, 0] {
+        for expected in [HINTS_MAX + 1, HINTS_MAX + 1, HINTS_MAX + 1, 0] {
             assert_eq!(monitor.hints(&RequestContext::default()).len(), expected);
             tokio::time::sleep(SAMPLE_INTERVAL).await;
         }

@@ -1,7 +1,7 @@
 //! The rule for an election whose leader changes too often.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
-use crate::machine::{Cause, Leaderships, Tenure};
+use crate::machine::{Cause, Leaderships, Tenure, limits};
 use quorate_core::runtime::dashboard::Number as _;
 use quorate_core::runtime::monitor::{Hint, History, MINUTE_MS, median};
 use std::collections::BTreeMap;
@@ -30,6 +30,9 @@ pub(super) fn examine(recent: &Leaderships, _: &mut History) -> Vec<Hint> {
             .extend(ended);
     }
     elections.retain(|_, ended| ended.len() >= ENDED_MIN);
+    // A full sample lacks the earlier leaderships of the window.
+    let is_full = recent.items.len() >= limits::HISTORY_PAGE_MAX as usize;
+    let at_least = if is_full { "at least " } else { "" };
     let hint = |(election, ended): (&str, Vec<(u64, Cause)>)| {
         let count = |cause: Cause| ended.iter().filter(|it| it.1 == cause).count();
         let cause = Cause::ALL.iter().copied().max_by_key(|it| count(*it))?;
@@ -39,7 +42,7 @@ pub(super) fn examine(recent: &Leaderships, _: &mut History) -> Vec<Hint> {
             name: election.to_owned(),
             subject: format!("election {election}"),
             problem: format!(
-                "has lost its leader {} times within {}",
+                "has lost its leader {at_least}{} times within {}",
                 ended.len(),
                 WINDOW_MS.duration()
             ),

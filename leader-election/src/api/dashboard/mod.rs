@@ -24,7 +24,7 @@ use quorate_core::types::{FencingToken, LogTime, Name};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The limit on the leaderships in the timeline of a page.
+/// The limit on the leaderships in the timeline and in the table of a page.
 const TENURES_MAX: usize = 20;
 
 impl Api {
@@ -145,7 +145,8 @@ struct Page<'a> {
     view: ElectionView,
     /// The recent leaderships. `None` in a sidecar, which cannot read them.
     recent: Option<Leaderships>,
-    others: Vec<ElectionSummary>,
+    /// The first page of all elections.
+    others: ElectionPage,
     hints: Vec<Hint>,
     own_hints: Vec<Hint>,
 }
@@ -252,7 +253,7 @@ async fn show(
         visit: &visit,
         view,
         recent,
-        others: api.page(&visit, &ListQuery::default()).await?.items,
+        others: api.page(&visit, &ListQuery::default()).await?,
         hints: visit.hints(None),
         own_hints: visit.hints(Some(election.as_str())),
     };
