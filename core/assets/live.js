@@ -38,13 +38,13 @@ function count() {
   }
 }
 
-// Whether replacing an element would destroy a selection or an input.
+// Whether replacing an element would destroy a selection or an input, or fold a text.
 function isInUse(element) {
   const selection = getSelection();
-  const isChanged = (input) => (input.type === "radio" ? input.checked !== input.defaultChecked : input.value !== input.defaultValue);
+  const isChanged = (input) => (["radio", "checkbox"].includes(input.type) ? input.checked !== input.defaultChecked : input.value !== input.defaultValue);
   return (
     (!selection.isCollapsed && selection.containsNode(element, true)) ||
-    element.querySelector(":is(input, select, button, pre):focus, :is(a, button):active") !== null ||
+    element.querySelector(":is(input, select, button, pre):focus, :is(a, button, summary):active, details[open]") !== null ||
     all("input", element).some(isChanged)
   );
 }

@@ -98,16 +98,20 @@ async fn use_the_work_queue(browser: &Browser) {
 
     browser.open(&server, "/ui").await;
     check(browser, "overview", "1 of 1 voter in contact").await;
-    browser.click("#dead a", "mail (3)").await;
+    browser.click("#dead a", "Causes in mail").await;
     check(browser, "dead", HOSTILE).await;
     browser
-        .submit("#filter [name=search]", "<IMG", "and found 3.")
+        .submit("#filter [name=search]", "<IMG", "has found 3 jobs")
         .await;
     if browser.has_script {
         browser.sees("Live").await;
     }
     // An update has left the results in place.
-    check(browser, "search", "and found 3.").await;
+    check(browser, "search", "has found 3 jobs").await;
+    browser
+        .submit("[type=search]", HOSTILE, "In the errors of mail")
+        .await;
+    check(browser, "find", "In the payloads of mail").await;
     browser
         .click("nav a[href='/ui/schedules']", "Next tick")
         .await;
@@ -141,21 +145,28 @@ async fn use_the_work_queue(browser: &Browser) {
     browser
         .click("#pause button", "The queue mail accepts and grants jobs.")
         .await;
-    browser
-        .enter("#redrive [name=error_contains]", "timeout")
-        .await;
-    browser.click("#redrive button", "Redrive 2 jobs?").await;
-    check(browser, "preview", "They become ready at once").await;
+    browser.click("#redrive", "Open an example").await;
+    check(browser, "causes", "timeout").await;
+    browser.click("#causes button", "Retry 2 jobs?").await;
+    check(browser, "preview", "They become ready").await;
     assert_eq!(counts("dead"), 3);
-    browser
-        .click("#confirm button", "Returned 2 dead jobs")
-        .await;
+    browser.click("#confirm button", "Retried 2 jobs.").await;
 
-    browser.click("#jobs .head a", "All ready jobs").await;
+    // An update does not clear a checkbox.
+    browser.open(&server, "/ui/queues/mail/jobs").await;
+    browser.choose("[name=job]").await;
+    if browser.has_script {
+        browser.sees("Partly paused").await;
+    }
     browser
-        .submit("#filter [name=label]", "team=b", "with team=b")
+        .click("#selection [value=cancel]", "Cancel 1 job?")
         .await;
-    check(browser, "jobs", "All ready jobs with team=b").await;
+    check(browser, "selection", "never runs again").await;
+    browser.click("#confirm a", "Cancel all").await;
+    browser
+        .submit("#filter [name=label]", "team=b", "has found 2 jobs")
+        .await;
+    check(browser, "jobs", "Cancel all matches").await;
     browser.sees("/jobs?state=ready&label=team%3Db").await;
     browser.click("#cancel button", "Cancel 2 jobs?").await;
     enqueue(1, "b");
@@ -165,7 +176,7 @@ async fn use_the_work_queue(browser: &Browser) {
     browser
         .submit("[type=search]", id(&leases[0]["job_id"]), HOSTILE)
         .await;
-    check(browser, "job", "Log of attempt 1").await;
+    check(browser, "job", "The last 4 KiB of its log").await;
     let trace = browser.evaluate("document.querySelector('#facts [rel]').href");
     assert_eq!(trace.await, format!("https://traces.example/{TRACE_ID}"));
     browser.click("#retry button", "Why it waits").await;
@@ -211,7 +222,7 @@ async fn use_the_work_queue(browser: &Browser) {
     check(browser, "held-run", "It is held by 1 dead job.").await;
     browser.sees(HOSTILE).await;
     browser
-        .click("#retry button", "The dead jobs run again.")
+        .click("#retry button", "The dead jobs are retried.")
         .await;
     let queue = server.call("GET /v1/queues/film--split", Value::Null);
     assert_eq!(queue["counts"]["ready"], 1, "{queue}");

@@ -36,10 +36,13 @@ const CONTENT: [(&str, &str, &str); 6] = [
     ),
 ];
 
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 15] = [
     "",
     "/find?q=JOB",
+    "/find?q=A-1&matching=&after=",
     "/queues?page_token=",
+    "/queues/q/causes",
+    "/queues/q/jobs?state=any&error_contains=e&cause=0123456789ab&origin=q",
     "/queues/q",
     "/queues/q/jobs?state=ready&label=k%3Dv&search=a&page_token=",
     "/dead?search=a&after=&queue=q&page_token=",
@@ -51,7 +54,7 @@ const PAGES: [&str; 12] = [
     "/pipelines/p/runs/RUN",
 ];
 
-const FORMS: [(&str, &str); 7] = [
+const FORMS: [(&str, &str); 8] = [
     ("/queues/q/pause", ""),
     ("/queues/q/purge", "confirm=other"),
     (
@@ -60,6 +63,7 @@ const FORMS: [(&str, &str); 7] = [
     ),
     ("/queues/q/cancel", "state=delayed&label=k%3Dv&max=1"),
     ("/jobs/JOB/retry", "pipeline=p&run=RUN"),
+    ("/selection", "verb=retry&job=JOB&queue=q&list=state%3Ddead"),
     ("/worker/release", "name=w&queue=q"),
     ("/sign-in", "token=t&next=%2Fui"),
 ];

@@ -15,7 +15,7 @@ mod elements;
 mod needs;
 mod poll;
 
-pub(crate) use dashboard::worker_page;
+pub(crate) use dashboard::{DEAD_JOBS, DEAD_LETTERS, dead_letters, deletion, worker_page};
 
 use crate::blobs::Blobs;
 use crate::machine::{Command, Query, QueueView, Reply, limits};

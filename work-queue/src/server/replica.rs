@@ -6,7 +6,7 @@ use crate::machine::{Query, limits};
 use crate::node::QueueNode;
 use crate::service::{QueueService, RequestContext};
 use quorate_core::error::Error;
-use quorate_core::runtime::monitor::Sampler;
+use quorate_core::runtime::monitor::{SERIES_MAX, Sampler};
 use quorate_core::runtime::{Failure, StartContext, StartedService};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,11 +36,14 @@ pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> 
     Ok(service.with_node(node))
 }
 
-/// Takes a sample for the history. It reads one page of ordinary queues and one of workers.
+/// Takes a sample for the history and the hints. It reads all ordinary queues, and as many active workers as the history holds.
 async fn sample(node: QueueNode) -> Result<Observed, Error> {
-    let (caller, limit) = (RequestContext::default(), limits::PAGE_MAX);
+    let caller = RequestContext::default();
+    let limit = limits::PAGE_MAX;
     let query = |query| QueueService::query(&node, &caller, query);
-    let (mut queues, mut temporary, mut after) = (Vec::new(), BTreeSet::new(), None);
+    let mut queues = Vec::new();
+    let mut temporary = BTreeSet::new();
+    let mut after = None;
     loop {
         let (page, next) = query(Query::Queues { after, limit }).await?.queues()?;
         for queue in page {
@@ -50,21 +53,39 @@ async fn sample(node: QueueNode) -> Result<Observed, Error> {
             }
         }
         after = next;
-        if after.is_none() || queues.len() >= limit as usize {
+        if after.is_none() {
             break;
         }
     }
-    let (mut workers, _) = query(Query::Workers {
-        after: None,
-        limit,
-        queue: None,
-    })
-    .await?
-    .workers()?;
-    for worker in &mut workers {
-        worker.queues.retain(|it| !temporary.contains(&it.queue));
+    let mut workers = Vec::new();
+    let mut after = None;
+    loop {
+        let queue = None;
+        let (page, next) = query(Query::Workers {
+            after,
+            limit,
+            queue,
+        })
+        .await?
+        .workers()?;
+        for mut worker in page {
+            worker
+                .queues
+                .retain(|record| !temporary.contains(&record.queue));
+            let is_active = worker.sessions > 0 || !worker.jobs.is_empty();
+            if is_active && !worker.queues.is_empty() {
+                workers.push(worker);
+            }
+        }
+        after = next;
+        if after.is_none() || workers.len() >= SERIES_MAX {
+            break;
+        }
     }
-    let own = node.observe(move |it, _| (it.machine().flows(limit as usize), it.room_bytes()));
+    let own = node.observe(|replica, _| {
+        let flows = replica.machine().flows(limits::QUEUES_MAX);
+        (flows, replica.room_bytes())
+    });
     let (flows, room_bytes) = own.await.unwrap_or_default();
     Ok(Observed {
         queues,

@@ -82,6 +82,9 @@ const QUEUE: &[Row] = &[
     ("/ui/queues/a-1", "", "GET /v1/queues/a-1", ""),
     ("/ui/queues/a-1/jobs?state=leased", "", "GET /v1/queues/a-1/jobs", ""),
     ("/ui/queues/a-1/jobs?state=leased&search=secret", "", "GET /v1/queues/a-1/jobs", ""),
+    ("/ui/queues/a-1/jobs?search=secret", "", "GET /v1/queues/a-1/jobs?payload_contains=secret", ""),
+    ("/ui/queues/a-1/causes", "", "GET /v1/queues/a-1/causes", ""),
+    ("/ui/find?q=secret", "", "GET /v1/queues", ""),
     ("/ui/dead", "", "GET /v1/queues", ""),
     ("/ui/schedules", "", "GET /v1/schedules", ""),
     ("/ui/jobs/{job}", "", "GET /v1/jobs/{job}", ""),
@@ -214,8 +217,8 @@ async fn dead_letters_are_redriven_from_the_queue_to_which_they_have_moved() {
 
     let user = Browser::sign_in(&api, "a-admin").await;
     let page = user.get("/ui/queues/a-1").await.text;
-    assert!(!page.contains("href=\"#redrive\""), "{page}");
-    assert!(page.contains("/ui/queues/a-2#redrive"), "{page}");
+    assert!(!page.contains("1 dead job"), "{page}");
+    assert!(page.contains("/ui/queues/a-2/causes"), "{page}");
     assert!(page.contains("now 0 jobs"), "{page}");
     let page = user.get("/ui/queues/a-1/jobs?state=dead").await.text;
     assert!(!page.contains("/redrive"), "{page}");
@@ -224,19 +227,17 @@ async fn dead_letters_are_redriven_from_the_queue_to_which_they_have_moved() {
         .await
         .json();
     let page = user.get("/ui/queues/a-1").await.text;
-    assert!(!page.contains("href=\"#redrive\""), "{page}");
+    assert!(!page.contains("1 dead job"), "{page}");
     assert!(page.contains("now 0 jobs"), "{page}");
-    for path in ["/ui/queues/a-2", "/ui/queues/a-2/jobs?state=ready"] {
-        let page = user.get(path).await.text;
-        assert!(page.contains(r#"name="to""#), "{page}");
-    }
+    let page = user.get("/ui/queues/a-2/jobs?state=ready").await.text;
+    assert!(page.contains(r#"name="to""#), "{page}");
 
     let redrive = "/ui/queues/a-2/redrive";
     let preview = user
         .submit(redrive, "state=ready&to=a-1&dry_run=true")
         .await;
     for expected in [
-        "Redrive 1 job?",
+        "Move 1 job?",
         r#"name="state" value="ready""#,
         r#"name="to" value="a-1""#,
     ] {

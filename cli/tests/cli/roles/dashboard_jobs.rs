@@ -4,12 +4,12 @@ use super::dashboard::Browser;
 use super::*;
 use quorate_work_queue::machine::Item;
 
-async fn call(api: &Api, request: &str, body: Value) -> Value {
+pub(super) async fn call(api: &Api, request: &str, body: Value) -> Value {
     api.rest("all-admin", request, body).await.json()
 }
 
 /// Lets up to `max` ready jobs of a queue die, and returns their IDs.
-async fn kill(api: &Api, queue: &str, max: usize, failure: &Value) -> Vec<String> {
+pub(super) async fn kill(api: &Api, queue: &str, max: usize, failure: &Value) -> Vec<String> {
     let request = json!({"worker": "w", "max": max, "lease_ms": 600_000});
     let leased = call(api, &format!("POST /v1/queues/{queue}/leases"), request).await;
     let mut ids = Vec::new();
@@ -44,15 +44,17 @@ async fn pages(api: &Api, client: &str, path: &str, link: &str) -> Vec<String> {
     panic!("the pages do not end: {path}");
 }
 
-/// Returns the IDs of the jobs that pages link.
-fn listed(pages: &[String]) -> Vec<&str> {
+/// Returns the IDs of the jobs in the rows of pages.
+pub(super) fn listed(pages: &[String]) -> Vec<&str> {
     let links = pages.iter();
     let links = links.flat_map(|page| page.split("href=\"/ui/jobs/").skip(1));
-    Vec::from_iter(links.map(|rest| rest.split('"').next().unwrap()))
+    let rows = links.filter_map(|rest| rest.split_once('"'));
+    let rows = rows.filter(|(_, rest)| rest.starts_with("><code>"));
+    rows.map(|(id, _)| id).collect()
 }
 
 #[track_caller]
-fn shows(page: &str, texts: &[&str]) {
+pub(super) fn shows(page: &str, texts: &[&str]) {
     for text in texts {
         assert!(page.contains(text), "{text}: {page}");
     }
@@ -87,20 +89,22 @@ async fn a_list_shows_and_searches_payloads_and_inputs() {
     shows(&all[0], &previews);
     shows(&all[0], &["/ui/queues/a-1/cancel"]);
     assert!(!all[0].contains("<b>") && !all[0].contains("needle"));
-    for (search, at) in [
-        ("+aDA%40", 0),
-        ("%3Cb%3E", 0),
-        ("2026/DAY", 1),
-        ("film", 2),
-        ("needle", 4),
-        ("M%C3%9CL", 5),
+    for (search, at, is_exact) in [
+        ("+aDA%40", 0, false),
+        ("%3Cb%3E", 0, true),
+        ("2026/DAY", 1, false),
+        ("film", 2, false),
+        ("needle", 4, true),
+        ("M%C3%9CL", 5, false),
     ] {
         let path = format!("/ui/queues/a-1/jobs?search={search}");
         let found = [api.get("a-operator", &path).await.text];
         assert_eq!(listed(&found), [listed(&all)[at]], "{search}");
-        shows(&found[0], &["examined 6 ready jobs", "reached the end"]);
-        // A bulk action would ignore the search.
-        assert!(!found[0].contains("/cancel") && !found[0].contains("<b>"));
+        shows(&found[0], &["found 1 job in any state", "reached the end"]);
+        // An action for all matches selects only the exact ones.
+        assert_eq!(found[0].contains("/cancel"), is_exact, "{search}");
+        assert_eq!(found[0].contains("äneedle"), search == "needle");
+        assert!(!found[0].contains("<b>"));
     }
 }
 
@@ -117,15 +121,7 @@ async fn a_search_stops_at_its_limits_and_continues_without_a_gap() {
         pages(&api, "a-reader", &path, "Continue the search").await
     };
     let late = search("10000").await;
-    assert_eq!(late.len(), 2);
-    shows(
-        &late[0],
-        &["10,000 ready jobs, and found 0", "stopped after job"],
-    );
-    shows(
-        &late[1],
-        &["1,000 ready jobs, and found 1", "reached the end"],
-    );
+    assert_eq!(listed(&late[..1]).len(), 1);
     let many = search("99%3E").await;
     let mut ids = listed(&many);
     assert!(ids.is_sorted());
@@ -151,7 +147,7 @@ async fn the_dead_jobs_of_all_readable_queues_are_listed_once() {
     )
     .await;
     assert_eq!(listed(&found), dead[79..]);
-    shows(&found[0], &["stopped before the queue a-29"]);
+    shows(&all[0], &["Causes in 16 further queues"]);
     let overview = api.get("a-reader", "/ui").await.text;
     shows(&overview, &["80 dead jobs", "in 26 queues", "a-1 has 55"]);
     assert_eq!(
@@ -214,18 +210,19 @@ async fn a_held_run_needs_attention_until_its_dead_job_is_skipped() {
 }
 
 #[tokio::test]
-async fn a_job_begins_with_its_payload_error_and_buttons_and_links_its_log() {
+async fn a_job_shows_its_error_once_formats_its_payload_and_links_its_log() {
     let api = Api::server("work-queue");
     call(
         &api,
         "POST /v1/queues/a-1/jobs",
-        json!({"payload": "the-payload"}),
+        json!({"payload": {"the-payload": [1]}}),
     )
     .await;
     let mut job = String::new();
     for name in ["a-1/log", "b-1/log"] {
         let log = call(&api, &format!("PUT /v1/blobs/{name}"), json!("<b>whole")).await;
-        let failure = json!({"error": "the-error", "log_tail": "tail", "log": log, "retry": false});
+        let failure =
+            json!({"error": "the-error", "log_tail": "the-tail", "log": log, "retry": false});
         if !job.is_empty() {
             call(&api, &format!("POST /v1/jobs/{job}/retry"), json!({})).await;
         }
@@ -233,13 +230,17 @@ async fn a_job_begins_with_its_payload_error_and_buttons_and_links_its_log() {
     }
     let page = api.get("a-admin", &format!("/ui/jobs/{job}")).await.text;
     let parts = [
-        "the-payload",
+        "It is deleted at",
         "/logs/2",
         "<strong>the-error",
+        "the-tail",
         "Retry this job",
+        "{\n  &#34;the-payload&#34;: [\n    1\n  ]\n}",
         "Attempts",
-        "Log of attempts 1 to 2",
     ];
+    for text in ["the-error", "the-tail"] {
+        assert_eq!(page.matches(text).count(), 1, "{page}");
+    }
     let places = parts.map(|part| page.find(part).expect(part));
     assert!(places.is_sorted() && !page.contains("/skip"), "{page}");
 
@@ -259,6 +260,28 @@ async fn a_job_begins_with_its_payload_error_and_buttons_and_links_its_log() {
     ] {
         let page = api.get(client, &path(attempt)).await;
         assert_eq!(page.status, status, "{client}: {page:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_list_that_is_cut_says_so() {
+    let api = Api::server("work-queue");
+    for queue in 10..23 {
+        let jobs = json!({"jobs": vec![json!({"payload": 1}); 11]});
+        call(&api, &format!("POST /v1/queues/a-{queue}/jobs"), jobs).await;
+        let request = json!({"worker": "w", "max": 8, "lease_ms": 600_000});
+        call(&api, &format!("POST /v1/queues/a-{queue}/leases"), request).await;
+    }
+    let jobs = json!({"jobs": vec![json!({"payload": 1}); 5]});
+    call(&api, "POST /v1/queues/a-10/jobs", jobs).await;
+    for (path, text) in [
+        ("/ui", "the most urgent of 13"),
+        ("/ui", "5 of 13 queues"),
+        ("/ui/queues/a-10", "6 of 8 shown"),
+        ("/ui/workers", "3 further queues"),
+        ("/ui/worker?name=w", "100 of 104 shown"),
+    ] {
+        shows(&api.get("all-reader", path).await.text, &[text]);
     }
 }
 

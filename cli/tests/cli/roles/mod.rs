@@ -4,6 +4,7 @@
 //! client `none` has no role.
 
 mod dashboard;
+mod dashboard_causes;
 mod dashboard_jobs;
 mod file;
 mod pipelines;

@@ -1,15 +1,17 @@
-//! The held runs and the dead jobs on the overview.
+//! The held runs, the dead jobs and the dead letters on the overview.
 //!
-//! They are not hints of the monitor, because they are no anomaly of the cluster: one bad input must not make `quorate doctor` fail
-//! for the retention of its job. They also disappear with the action that resolves them, and not with the next sample.
+//! They come from the present state, so that they disappear with the action that resolves them, and not with the next sample. The
+//! pages therefore leave out the hints about the same jobs.
 
+use super::causes::{dead_letters, deletion};
 use super::{ROWS, Visitor};
-use crate::machine::{Answer, Query, QueueView, RunState, RunView, State, limits};
+use crate::machine::{Answer, Query, QueueView, RunState, RunView, State};
 use quorate_core::access::Role;
+use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::dashboard::Number as _;
 use quorate_core::runtime::monitor::Hint;
-use quorate_core::types::Name;
+use quorate_core::types::{LogTime, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The limits on the queues of stages whose first dead jobs are read, and on their runs. Each needs a query. The dead jobs of other
@@ -17,26 +19,24 @@ use std::collections::{BTreeMap, BTreeSet};
 const QUEUES_MAX: usize = 10;
 const RUNS_MAX: usize = 10;
 
+/// The kinds of the hints about dead jobs and dead letters.
+pub(crate) const DEAD_JOBS: &str = "dead_jobs";
+pub(crate) const DEAD_LETTERS: &str = "dead_letters";
+
 /// The number of dead jobs in each queue.
 type Dead = BTreeMap<Name, u64>;
 
-/// Returns an entry for each held run, and one for all other dead jobs. `first` has the first queues, and whether others follow.
-pub(super) async fn load(visit: &Visitor, first: (&[QueueView], bool)) -> Result<Vec<Hint>, Error> {
-    let mut dead = match first {
-        (queues, false) => dead_in(queues),
-        (_, true) => {
-            let (after, limit) = (None, limits::PAGE_MAX);
-            dead_in(
-                &visit
-                    .query(Query::Queues { after, limit })
-                    .await?
-                    .queues()?
-                    .0,
-            )
-        }
-    };
+/// Whether a hint is about dead jobs or dead letters, which the pages show from the present state instead.
+pub(super) fn replaces(hint: &Hint) -> bool {
+    hint.kind == DEAD_JOBS || hint.kind == DEAD_LETTERS
+}
+
+/// Returns an entry for each held run, one for all other dead jobs, and one for the dead letters.
+pub(super) async fn load(visit: &Visitor, queues: &[QueueView]) -> Result<Vec<Hint>, Error> {
+    let mut dead = dead_in(queues);
+    let letters = letters_in(queues);
     if dead.is_empty() {
-        return Ok(Vec::new());
+        return Ok(letters.into_iter().collect());
     }
     let runs = runs_of(visit, &dead).await?;
     // The dead jobs of a run appear with that run, or need no attention because it no longer waits for them.
@@ -47,7 +47,8 @@ pub(super) async fn load(visit: &Visitor, first: (&[QueueView], bool)) -> Result
     }
     dead.retain(|_, count| *count > 0);
     let held = runs.iter().filter(|run| run.state == RunState::Held);
-    Ok(held.map(held_run).chain(dead_jobs(&dead)).collect())
+    let entries = held.map(held_run).chain(dead_jobs(&dead, queues));
+    Ok(entries.chain(letters).collect())
 }
 
 /// Counts the dead jobs, except those of temporary queues and those that have moved to a dead-letter queue.
@@ -118,22 +119,47 @@ fn held_run(run: &RunView) -> Hint {
     }
 }
 
-fn dead_jobs(dead: &Dead) -> Option<Hint> {
+/// Returns the entry for the jobs that wait in dead-letter queues.
+fn letters_in(queues: &[QueueView]) -> Option<Hint> {
+    let holding: Vec<_> = queues
+        .iter()
+        .filter(|queue| dead_letters(queue) > 0)
+        .collect();
+    let place = match holding[..] {
+        [] => return None,
+        [only] => format!("the queue {}", only.name),
+        _ => holding.len().of("queue"),
+    };
+    let total: u64 = holding.into_iter().map(dead_letters).sum();
+    Some(Hint {
+        kind: DEAD_LETTERS,
+        subject: total.of("dead letter"),
+        problem: format!("in {place}"),
+        remedy: "a dead letter stays until it is retried or cancelled",
+        page: "/ui/dead".to_owned(),
+        ..Hint::default()
+    })
+}
+
+fn dead_jobs(dead: &Dead, queues: &[QueueView]) -> Option<Hint> {
     let (queue, most) = dead.iter().max_by_key(|(_, count)| **count)?;
     let total: u64 = dead.values().sum();
-    let (place, detail) = match dead.len() {
+    let (place, most) = match dead.len() {
         1 => (format!("the queue {queue}"), String::new()),
         count => (
             count.of("queue"),
-            format!("The queue {queue} has {} of them.", most.number()),
+            format!("The queue {queue} has {} of them. ", most.number()),
         ),
     };
+    let holding = queues.iter().filter(|queue| dead.contains_key(&queue.name));
+    let first = holding.min_by_key(|queue| queue.dead_removed_at.unwrap_or(LogTime(u64::MAX)))?;
+    let detail = most + &deletion(first, LogTime(clock::wall_ms()));
     Some(Hint {
-        kind: "dead_jobs",
+        kind: DEAD_JOBS,
         subject: total.of("dead job"),
         problem: format!("in {place}"),
         detail,
-        remedy: "a dead job stays until it is retried or cancelled, or its retention ends",
+        remedy: "open their causes to retry or cancel them",
         page: "/ui/dead".to_owned(),
         ..Hint::default()
     })

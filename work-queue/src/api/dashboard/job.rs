@@ -1,10 +1,12 @@
 //! The page of a job, with its logs and its actions.
 
-use super::rows::{consequence, input, is_awaited};
+use super::json::formatted;
+use super::rows::{consequence, error_after, input, is_awaited};
 use super::{Visitor, encoded, no_such_action, optional, word, worker_page};
 use crate::api::rest::download;
 use crate::machine::{
-    Attempt, AttemptOutcome, Command, DependencyId, JobId, JobView, Query, RunId, State,
+    Answer, Attempt, AttemptOutcome, Command, DependencyId, JobId, JobView, Query, Redrive, RunId,
+    State,
 };
 use askama::Template;
 use axum::response::Response;
@@ -21,12 +23,6 @@ use quorate_core::runtime::extract::Path;
 use quorate_core::text::{on_one_line, printable};
 use quorate_core::types::{LogTime, Name};
 use serde::Deserialize;
-
-/// The limit on the different logs whose ends the page shows.
-const LOGS_MAX: usize = 3;
-
-/// The number of lines at the end of a log that appear with the last error.
-const ERROR_LINES: usize = 8;
 
 #[derive(Template)]
 #[template(path = "job.html")]
@@ -85,7 +81,7 @@ impl Page<'_> {
                 continue;
             };
             let (form, text) = match std::str::from_utf8(bytes) {
-                Ok(text) => ("", printable(text)),
+                Ok(text) => ("", printable(formatted(text).as_deref().unwrap_or(text))),
                 Err(_) => (
                     ", in base64",
                     base64::engine::general_purpose::STANDARD.encode(bytes),
@@ -96,14 +92,59 @@ impl Page<'_> {
         texts
     }
 
+    /// Returns the error that the page shows prominently, and nowhere else. A completed job has none.
+    fn error(&self) -> &str {
+        // Below machine level 4, the error of a dead job is its reason, which quotes the last attempt.
+        let quoted = self.job.attempts.last().map(|attempt| &*attempt.error);
+        let quoted = quoted.filter(|error| !error.is_empty() && self.job.state == State::Dead);
+        match quoted {
+            Some(error) if self.job.last_error.is_empty() => error,
+            _ => self.job.error(),
+        }
+    }
+
     /// Returns the last attempt with an error, unless the job has been completed since.
     fn last_failure(&self) -> Option<&Attempt> {
         let failure = self.job.attempts.iter().rfind(|it| !it.error.is_empty());
-        failure.filter(|_| self.job.state != State::Completed)
+        failure.filter(|_| !self.error().is_empty())
     }
 
-    /// Returns the numbers of attempts and the end of their log, latest first. Equal logs appear once.
+    /// Returns the reason why the job is dead, without the error at its end.
+    fn death(&self) -> String {
+        let reason = &*self.job.dead_reason;
+        let without_error = reason.strip_suffix(self.error());
+        match without_error.filter(|_| !self.error().is_empty()) {
+            _ if reason.is_empty() => String::new(),
+            Some("") => String::new(),
+            Some(start) => sentence(&format!(
+                "{} the error below",
+                start.trim_end_matches([':', ' '])
+            )),
+            None => sentence(reason),
+        }
+    }
+
+    /// Returns the error of an attempt, without repeating that of the job or else that of the previous attempt.
+    fn error_of(&self, attempt: &Attempt) -> Html {
+        let mut attempts = self.job.attempts.iter();
+        let previous = attempts.rfind(|other| other.number < attempt.number);
+        let above = match self.error() {
+            "" => (previous.map_or("", |previous| &previous.error), "above"),
+            error => (error, "at the top"),
+        };
+        error_after(above, &attempt.error, on_one_line(&attempt.error))
+    }
+
+    /// Returns the number of attempts that the cluster has counted, but not kept.
+    fn omitted_attempts(&self) -> usize {
+        let last = self.job.attempts.last().map_or(0, |attempt| attempt.number);
+        (self.job.attempt_count.max(last) as usize).saturating_sub(self.job.attempts.len())
+    }
+
+    /// Returns the numbers of attempts and the end of their log, latest first. Equal logs appear once, and that of the last
+    /// failure appears with its error instead.
     fn logs(&self) -> Vec<(String, String)> {
+        let shown = self.last_failure().map(|attempt| &attempt.log_tail);
         let attempts = self.job.attempts.chunk_by(|a, b| a.log_tail == b.log_tail);
         let logs = attempts.rev().filter_map(|equal| {
             let numbers = match equal {
@@ -114,10 +155,10 @@ impl Page<'_> {
                     equal.last()?.number
                 ),
             };
-            let text = printable(&equal.first()?.log_tail);
-            (!text.is_empty()).then_some((numbers, text))
+            let log = &equal.first()?.log_tail;
+            (!log.is_empty() && Some(log) != shown).then(|| (numbers, printable(log)))
         });
-        logs.take(LOGS_MAX).collect()
+        logs.collect()
     }
 
     /// Returns the path of the whole log of an attempt, if this process can serve it.
@@ -160,13 +201,6 @@ fn outcome(attempt: &Attempt) -> (&'static str, String) {
     (class, word(&attempt.outcome))
 }
 
-/// Returns the last lines of the log of an attempt.
-fn last_lines(attempt: &Attempt) -> String {
-    let log = attempt.log_tail.trim_end();
-    let start = log.rmatch_indices('\n').nth(ERROR_LINES - 1);
-    printable(start.map_or(log, |(at, _)| &log[at + 1..]))
-}
-
 fn dependency_page(id: &DependencyId) -> String {
     match id {
         DependencyId::Job(job) => format!("/ui/jobs/{job}"),
@@ -174,18 +208,65 @@ fn dependency_page(id: &DependencyId) -> String {
     }
 }
 
+fn can_act(visit: &Visit, job: &JobView) -> bool {
+    visit.may(Role::Producer, job.queue.as_str()) && job.moved_to.is_none()
+}
+
+pub(super) fn can_cancel(visit: &Visit, job: &JobView) -> bool {
+    can_act(visit, job)
+        && !job.cancel_requested
+        && !matches!(job.state, State::Completed | State::Cancelled)
+}
+
+/// Returns the queue from which a job came, if it is a dead letter. A job that has returned from a dead-letter queue has an origin
+/// too.
+async fn sender<'a>(visit: &Visitor, job: &'a JobView) -> Result<Option<&'a Name>, Error> {
+    let is_untouched = job.state == State::Ready && job.attempt_count == 0;
+    let Some(origin) = job.origin.as_ref().filter(|_| is_untouched) else {
+        return Ok(None);
+    };
+    let queue = visit.queue(&job.queue).await?;
+    Ok(queue.is_dead_letter_queue.then_some(&origin.queue))
+}
+
+pub(super) async fn can_retry(visit: &Visitor, job: &JobView) -> Result<bool, Error> {
+    Ok(match sender(visit, job).await? {
+        Some(origin) => {
+            visit.may(Role::Operator, job.queue.as_str())
+                && visit.may(Role::Producer, origin.as_str())
+        }
+        None => can_act(visit, job) && matches!(job.state, State::Dead | State::Delayed),
+    })
+}
+
+/// Makes a job ready, or returns a dead letter to the queue from which it came.
+pub(super) async fn retry(visit: &Visitor, job: &JobView) -> Result<(), Error> {
+    let command = match sender(visit, job).await? {
+        None => Command::RetryJob { job: job.id },
+        // Only a redrive moves a job. It begins at this one, which the caller has just read.
+        Some(origin) => Command::Redrive {
+            queue: job.queue.clone(),
+            redrive: Redrive {
+                state: Some(State::Ready),
+                origin: Some(origin.clone()),
+                max: Some(1),
+                ..Redrive::default()
+            },
+            after: Some(JobId(job.id.0 - 1)),
+        },
+    };
+    visit.execute(command).await.map(drop)
+}
+
 pub(super) async fn show(visit: Visitor, Path(id): Path<JobId>) -> Result<Response, Error> {
     let job = visit.query(Query::Job { job: id }).await?.job()?;
-    let can_act = visit.may(Role::Producer, job.queue.as_str()) && job.moved_to.is_none();
     let page = Page {
         visit: &visit,
         job: &job,
         now: LogTime(clock::wall_ms()),
-        can_cancel: can_act
-            && !job.cancel_requested
-            && !matches!(job.state, State::Completed | State::Cancelled),
-        can_retry: can_act && matches!(job.state, State::Dead | State::Delayed),
-        can_skip: can_act && is_awaited(&job),
+        can_cancel: can_cancel(&visit, &job),
+        can_retry: can_retry(&visit, &job).await?,
+        can_skip: can_act(&visit, &job) && is_awaited(&job),
         has_blobs: visit.api.blobs.is_some(),
     };
     let json = [format!("/v1/jobs/{id}")];
@@ -226,7 +307,7 @@ pub(super) async fn act(
 ) -> Result<Response, Error> {
     let (command, outcome) = match &*action {
         "cancel" => (Command::CancelJob { job }, "The job is cancelled."),
-        "retry" => (Command::RetryJob { job }, "The job runs again."),
+        "retry" => (Command::RetryJob { job }, "The job is retried."),
         "skip" => (Command::SkipChild { job }, "The job is skipped."),
         _ => return Err(no_such_action()),
     };
@@ -235,6 +316,16 @@ pub(super) async fn act(
         Some((pipeline, run)) => format!("/ui/pipelines/{pipeline}/runs/{run}"),
         None => format!("/ui/jobs/{job}"),
     };
-    visit.execute(command).await?;
+    let view = if action == "retry" {
+        let answer = visit.query(Query::Job { job }).await;
+        answer.and_then(Answer::job).ok()
+    } else {
+        None
+    };
+    match view {
+        Some(view) => retry(&visit, &view).await?,
+        // The command reports why the job cannot be read.
+        None => drop(visit.execute(command).await?),
+    }
     Ok(visit.done(outcome.to_owned(), &path))
 }

@@ -1,85 +1,74 @@
-//! The list of the jobs of a queue, with its bulk actions.
+//! The list of the jobs of a queue, below its filter and its actions.
 
+use super::causes::Failures;
+use super::filter::{ANY, Filter};
 use super::rows::Rows;
-use super::scan::Scan;
-use super::{Label, Visitor, by_state, encoded, optional};
-use crate::JobSelection;
-use crate::api::rest::label;
-use crate::machine::{Command, JobId, JobView, QueueView, Redrive, State};
+use super::scan::{JOBS_MAX, Scan, Stop};
+use super::{Paging, Visitor, by_state, optional};
+use crate::machine::{QueueView, State};
 use askama::Template;
 use axum::response::Response;
-use http::HeaderMap;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
-use quorate_core::runtime::dashboard::{Form, Html, Number as _, Visit};
+use quorate_core::runtime::dashboard::{Html, Number as _, Visit};
 use quorate_core::runtime::extract::{Path, Query as Params};
 use quorate_core::types::Name;
-use serde::Deserialize;
-use std::sync::Arc;
 
-/// The jobs of a queue in one state, below tabs for all states.
+/// The links to the same filter in each state.
 #[derive(Template)]
-#[template(path = "job-table.html")]
-pub(super) struct Table<'a> {
+#[template(path = "job-tabs.html")]
+pub(super) struct Tabs<'a> {
     pub(super) queue: &'a QueueView,
-    pub(super) state: State,
-    pub(super) label: &'a str,
-    pub(super) search: &'a str,
-    pub(super) jobs: &'a [JobView],
+    pub(super) filter: &'a Filter,
 }
 
-impl Table<'_> {
-    fn is_current(&self, state: &State) -> bool {
-        self.state == *state
-    }
-
-    fn rows(&self) -> Html {
-        Rows::of_one_queue(self.jobs)
-    }
-}
-
-/// The fields of the list, of a preview and of a bulk action.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Filter {
-    state: Option<State>,
-    label: String,
-    /// A text in the payload or the input. It applies only to the list.
-    search: String,
-    page_token: String,
-    error_contains: String,
-    max: String,
-    rate: String,
-    to: String,
-    /// The last job that the preview has selected.
-    through: String,
-    /// Requests another preview, which begins after this job.
-    later: String,
-    dry_run: bool,
-}
-
-impl Filter {
-    /// Turns a request for later jobs into a preview that begins there.
-    fn continued(mut self) -> Self {
-        if !self.later.is_empty() {
-            self.page_token = std::mem::take(&mut self.later);
-            self.dry_run = true;
+impl Tabs<'_> {
+    /// Returns the title and the filter of each tab. The counts of the queue would be wrong for a search.
+    fn tabs(&self) -> Vec<(String, Filter)> {
+        let mut tabs = vec![("Any state".to_owned(), self.filter.in_state(ANY))];
+        for (state, count) in by_state(&self.queue.counts) {
+            let title = if self.filter.is_search() {
+                state.to_string()
+            } else {
+                format!("{state} {}", count.number())
+            };
+            tabs.push((title, self.filter.in_state(state)));
         }
-        self
+        tabs
     }
+}
 
-    fn parsed_label(&self) -> Result<Option<Label>, Error> {
-        (!self.label.is_empty())
-            .then(|| label(&self.label))
-            .transpose()
-    }
+/// The actions for all jobs of a list that can have an effect.
+#[derive(Default)]
+struct Actions {
+    can_retry: bool,
+    can_move: bool,
+    can_cancel: bool,
+}
 
-    /// Returns the path of the list with this filter.
-    fn path(&self, queue: &Name, state: State) -> String {
-        format!(
-            "/ui/queues/{queue}/jobs?state={state}&label={}",
-            encoded(&self.label)
-        )
+impl Actions {
+    fn of(queue: &QueueView, filter: &Filter, scan: &Scan<'_>) -> Result<Self, Error> {
+        let parsed = filter.parsed()?;
+        // An old cluster retries by error, and can select by nothing else of a search.
+        let is_known = parsed.payload_contains.is_none() && parsed.origin.is_none();
+        let have_all_moved = queue.held_dead == 0 && queue.counts.dead > 0;
+        let is_unselectable = scan.is_loose || (scan.is_old && !is_known);
+        if is_unselectable || (parsed.state == Some(State::Dead) && have_all_moved) {
+            return Ok(Self::default());
+        }
+        Ok(Self {
+            can_retry: match parsed.state {
+                None | Some(State::Dead | State::Delayed) => true,
+                Some(State::Ready) => queue.is_dead_letter_queue,
+                Some(_) => false,
+            },
+            can_move: matches!(
+                parsed.state,
+                None | Some(State::Dead | State::Ready | State::Delayed)
+            ),
+            can_cancel: !scan.is_old
+                && !matches!(parsed.state, Some(State::Completed | State::Cancelled)),
+        })
     }
 }
 
@@ -87,198 +76,55 @@ impl Filter {
 #[template(path = "jobs.html")]
 struct List<'a> {
     visit: &'a Visit,
-    queue: &'a Name,
-    state: State,
-    label: &'a str,
-    search: &'a str,
-    table: Html,
+    queue: &'a QueueView,
+    filter: &'a Filter,
+    failures: Html,
+    actions: Actions,
+    tabs: Html,
+    is_empty: bool,
+    rows: Html,
+    /// Whether the rows have checkboxes.
+    can_select: bool,
     end: Html,
-    can_redrive: bool,
-    can_cancel: bool,
-}
-
-impl List<'_> {
-    fn is_dead(&self) -> bool {
-        self.state == State::Dead
-    }
 }
 
 pub(super) async fn list(
     visit: Visitor,
     Path(name): Path<Name>,
     Params(filter): Params<Filter>,
-    headers: HeaderMap,
+    Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
     let queue = visit.queue(&name).await?;
-    let state = filter.state.unwrap_or(State::Ready);
-    let (label, search) = (&filter.label, filter.search.trim());
-    let mut scan = Scan::new(search, state, filter.parsed_label()?, &headers);
-    let after = optional("page_token", &filter.page_token)?;
-    let next = scan.read(&visit, &name, after).await?;
-    let jobs = &scan.jobs;
-    // A bulk action would also affect the jobs that a search hides.
-    let can_act = visit.may(Role::Operator, name.as_str())
-        && search.is_empty()
-        && (!jobs.is_empty() || next.is_some());
-    let have_all_moved = next.is_none() && jobs.iter().all(|job| job.moved_to.is_some());
-    let stop = next.map(|job| {
-        let path = format!("{}&page_token={job}", filter.path(&name, state));
-        (format!("after job {job}"), path)
+    let filter = filter.or_state(State::Ready);
+    let mut scan = Scan::new(&visit, &filter, JOBS_MAX)?;
+    let after = optional("page_token", &paging.page_token)?;
+    let next = scan.read(&visit, &queue, after).await?;
+    let stop = next.map(|job| Stop {
+        place: format!("after job {job}"),
+        path: format!("{}&page_token={job}", scan.used_filter().path(&name)),
     });
+    let has_jobs = !scan.jobs.is_empty() || next.is_some();
+    let actions = if has_jobs && visit.may(Role::Operator, name.as_str()) {
+        Actions::of(&queue, &filter, &scan)?
+    } else {
+        Actions::default()
+    };
+    let rows = Rows::new(&scan.jobs, &filter).selectable(&visit);
     let page = List {
         visit: &visit,
-        queue: &name,
-        state,
-        label,
-        search,
-        table: Html::of(&Table {
+        queue: &queue,
+        filter: &filter,
+        failures: Failures::summary(&queue),
+        actions,
+        tabs: Html::of(&Tabs {
             queue: &queue,
-            state,
-            label,
-            search,
-            jobs,
+            filter: &filter,
         }),
-        end: scan.end(stop),
-        can_redrive: can_act
-            && !have_all_moved
-            && matches!(state, State::Dead | State::Ready | State::Delayed),
-        can_cancel: can_act && !matches!(state, State::Completed | State::Cancelled),
+        is_empty: !has_jobs,
+        can_select: rows.has_checkboxes(),
+        rows: Html::of(&rows),
+        end: scan.end(&format!("/ui/queues/{name}/jobs"), stop),
     };
-    let mut json = format!("/v1/queues/{name}/jobs?state={state}");
-    if !label.is_empty() {
-        json = format!("{json}&label={}", encoded(label));
-    }
-    Ok(visit.page(&format!("Jobs of {name}"), "Queues", &[json], &page))
-}
-
-/// The effect of a bulk action, above the button that executes it.
-#[derive(Template)]
-#[template(path = "preview.html")]
-struct Preview<'a> {
-    visit: &'a Visit,
-    queue: &'a Name,
-    /// `Redrive` or `Cancel`.
-    action: &'static str,
-    filter: &'a Filter,
-    state: State,
-    count: u64,
-    /// The job at which the preview has stopped, if it has not examined all.
-    next: Option<JobId>,
-    effect: String,
-    /// The field that limits the action to what the preview has found.
-    limit: (&'static str, String),
-}
-
-impl Preview<'_> {
-    fn page(&self) -> Response {
-        self.visit.page(self.action, "Queues", &[], self)
-    }
-
-    fn back(&self) -> String {
-        self.filter.path(self.queue, self.state)
-    }
-}
-
-pub(super) async fn redrive(
-    visit: Visitor,
-    Path(queue): Path<Name>,
-    Form(filter): Form<Filter>,
-) -> Result<Response, Error> {
-    let filter = filter.continued();
-    let rate = optional("rate", &filter.rate)?;
-    let state = filter.state.unwrap_or(State::Dead);
-    let to: Option<Name> = optional("to", &filter.to)?;
-    let redrive = Redrive {
-        state: Some(state),
-        to: to.clone(),
-        label: filter.parsed_label()?,
-        error_contains: Some(&*filter.error_contains)
-            .filter(|it| !it.is_empty())
-            .map(Arc::from),
-        max: optional("max", &filter.max)?,
-        rate,
-        dry_run: filter.dry_run,
-        ..Redrive::default()
-    };
-    let command = Command::Redrive {
-        queue: queue.clone(),
-        redrive,
-        after: optional("page_token", &filter.page_token)?,
-    };
-    let (count, next) = visit.execute(command).await?.redriven()?;
-    if !filter.dry_run {
-        let outcome = match to {
-            Some(to) => format!("Moved {} to the queue {to}.", count.of("job")),
-            None => format!("Returned {} to the queue.", count.of("dead job")),
-        };
-        return Ok(visit.done(outcome, &format!("/ui/queues/{queue}")));
-    }
-    let when = match rate {
-        Some(rate) => format!(
-            "within {}",
-            (count * 1000 / u64::from(rate.max(1))).duration()
-        ),
-        None => "at once".to_owned(),
-    };
-    let effect = match to {
-        Some(to) => format!(
-            "They move to the queue {to}, and get new IDs. They become ready {when}, unless they are delayed."
-        ),
-        None => format!("They become ready {when}, and their counts of failures are reset."),
-    };
-    let preview = Preview {
-        visit: &visit,
-        queue: &queue,
-        action: "Redrive",
-        filter: &filter,
-        state,
-        count,
-        next,
-        effect,
-        limit: ("max", count.to_string()),
-    };
-    Ok(preview.page())
-}
-
-pub(super) async fn cancel(
-    visit: Visitor,
-    Path(queue): Path<Name>,
-    Form(filter): Form<Filter>,
-) -> Result<Response, Error> {
-    let filter = filter.continued();
-    let state = filter.state.unwrap_or(State::Ready);
-    let selection = JobSelection {
-        state,
-        label: filter.parsed_label()?,
-        after: optional("page_token", &filter.page_token)?,
-        through: optional("through", &filter.through)?,
-        dry_run: filter.dry_run,
-        ..JobSelection::default()
-    };
-    let cancelled = visit
-        .api
-        .cancel_jobs(&visit.caller, &queue, selection)
-        .await?;
-    if !filter.dry_run {
-        let outcome = format!("Cancelled {}.", cancelled.count.of("job"));
-        return Ok(visit.done(outcome, &filter.path(&queue, state)));
-    }
-    let runs = match cancelled.has_runs {
-        true => " Jobs of pipelines are among them, and each cancels its whole run.",
-        false => "",
-    };
-    let preview = Preview {
-        visit: &visit,
-        queue: &queue,
-        action: "Cancel",
-        filter: &filter,
-        state,
-        count: cancelled.count,
-        next: cancelled.next,
-        effect: format!(
-            "A cancelled job never runs again.{runs} Jobs that are enqueued after this preview are not selected."
-        ),
-        limit: ("through", cancelled.last.unwrap_or_default().to_string()),
-    };
-    Ok(preview.page())
+    let json = [filter.rest_path(name.as_str())];
+    Ok(visit.page(&format!("Jobs of {name}"), "Queues", &json, &page))
 }

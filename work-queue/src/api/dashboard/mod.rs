@@ -1,58 +1,71 @@
 //! The pages of the work queue in the dashboard. Like REST, they reach the service only through `authorized`.
 //!
-//! A page shows counts and at most one page of a list, so its cost does not depend on the number of jobs.
+//! A page shows counts and at most one page of a list, so its cost does not depend on the number of jobs. Only a search and
+//! the causes examine many jobs. They have a time limit, and the updates of an open page do not repeat them.
 
 mod attention;
 mod batches;
+mod bulk;
+mod causes;
 mod dead;
+mod filter;
+mod find;
 mod job;
 mod jobs;
+mod json;
 mod pipelines;
 mod queues;
 mod rows;
 mod scan;
 mod schedules;
+mod selection;
 mod workers;
 
+pub(crate) use attention::{DEAD_JOBS, DEAD_LETTERS};
+pub(crate) use causes::{dead_letters, deletion};
+
 use super::Api;
-use crate::machine::{
-    Answer, BatchId, Command, Counts, JobId, PipelineView, Query, QueueView, Reply, RunId, State,
-};
+use crate::machine::{Answer, Command, Counts, PipelineView, Query, QueueView, Reply, State};
+use crate::service::RequestContext;
 use axum::Router;
 use axum::extract::FromRequestParts;
-use axum::response::Redirect;
 use axum::routing::{get, post};
+use http::header::ACCEPT;
 use http::request::Parts;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quorate_core::access::Role;
-use quorate_core::error::Error;
+use quorate_core::error::{Code, Error};
 use quorate_core::runtime::dashboard::{Dashboard, Visit};
-use quorate_core::runtime::extract::Query as Params;
 use quorate_core::types::Name;
 use serde::Deserialize;
 use std::fmt::Display;
 use std::ops::Deref;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::time::Duration;
 
 /// The number of rows in a list.
 const ROWS: u32 = 100;
 
-/// The key and the value of a label.
-type Label = (Arc<str>, Arc<str>);
+/// The time after which a search, a grouping or a preview sends no further query, and says where it has stopped. Few users would
+/// wait longer.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// The limit on one query that examines many jobs. The leader spends about three seconds on it.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Api {
     /// Returns the pages of this API.
     pub fn dashboard(&self) -> Dashboard {
         let routes = Router::new()
             .route("/ui", get(queues::overview))
-            .route("/ui/find", get(find))
+            .route("/ui/find", get(find::find))
             .route("/ui/queues", get(queues::list))
             .route("/ui/queues/{queue}", get(queues::show))
             .route("/ui/queues/{queue}/{action}", post(queues::act))
             .route("/ui/queues/{queue}/jobs", get(jobs::list))
-            .route("/ui/queues/{queue}/redrive", post(jobs::redrive))
-            .route("/ui/queues/{queue}/cancel", post(jobs::cancel))
+            .route("/ui/queues/{queue}/redrive", post(bulk::redrive))
+            .route("/ui/queues/{queue}/cancel", post(bulk::cancel))
+            .route("/ui/queues/{queue}/causes", get(causes::show))
+            .route("/ui/selection", post(selection::act))
             .route("/ui/dead", get(dead::list))
             .route("/ui/jobs/{job}", get(job::show))
             .route("/ui/jobs/{job}/logs/{attempt}", get(job::log))
@@ -85,7 +98,7 @@ impl Api {
         Dashboard::new(
             routes.with_state(self.clone()),
             &sections,
-            "a name or an ID",
+            "a name, an ID or a text",
         )
     }
 }
@@ -94,14 +107,21 @@ impl Api {
 struct Visitor {
     api: Api,
     visit: Visit,
+    /// Whether the request is an update of a page that the browser already shows.
+    is_update: bool,
 }
 
 impl FromRequestParts<Api> for Visitor {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Error> {
-        let (visit, api) = (Visit::from_request_parts(parts, api).await?, api.clone());
-        Ok(Self { api, visit })
+        let accepted = parts.headers.get(ACCEPT);
+        let is_update = accepted.is_some_and(|kind| kind == "text/event-stream");
+        Ok(Self {
+            api: api.clone(),
+            visit: Visit::from_request_parts(parts, api).await?,
+            is_update,
+        })
     }
 }
 
@@ -116,6 +136,15 @@ impl Deref for Visitor {
 impl Visitor {
     async fn query(&self, query: Query) -> Result<Answer, Error> {
         self.api.query(&self.caller, query).await
+    }
+
+    /// Executes a query that may examine many jobs.
+    async fn search(&self, query: Query) -> Result<Answer, Error> {
+        let caller = RequestContext {
+            timeout: SEARCH_TIMEOUT,
+            ..self.caller.clone()
+        };
+        self.api.query(&caller, query).await
     }
 
     async fn execute(&self, command: Command) -> Result<Reply, Error> {
@@ -193,36 +222,7 @@ fn no_such_action() -> Error {
     Error::not_found("there is no such action")
 }
 
-#[derive(Deserialize)]
-struct Find {
-    q: String,
-}
-
-async fn find(visit: Visitor, Params(Find { q }): Params<Find>) -> Result<Redirect, Error> {
-    let text = q.trim();
-    let path = if let Ok(job) = text.parse::<JobId>() {
-        format!("/ui/jobs/{job}")
-    } else if let Ok(batch) = text.parse::<BatchId>() {
-        format!("/ui/batches/{batch}")
-    } else if let Ok(run) = text.parse::<RunId>() {
-        let pipeline = pipelines::of_run(&visit, run).await?;
-        format!("/ui/pipelines/{pipeline}/runs/{run}")
-    } else if let Ok(name) = Name::new(text) {
-        match is_only_a_pipeline(&visit, &name).await {
-            true => format!("/ui/pipelines/{name}"),
-            false => format!("/ui/queues/{name}"),
-        }
-    } else {
-        return Err(Error::invalid(
-            "enter the name of a queue or pipeline, or the ID of a job, batch or run",
-        ));
-    };
-    Ok(Redirect::to(&path))
-}
-
-/// Whether the user can read a pipeline with this name, but no queue. Errors are left to the page that the search opens.
-async fn is_only_a_pipeline(visit: &Visitor, name: &Name) -> bool {
-    visit.may(Role::Reader, name.as_str())
-        && visit.pipeline(name, None).await.is_ok()
-        && visit.queue(name).await.is_err()
+/// Whether a query has failed because the cluster does not know it yet.
+fn needs_upgrade(error: &Error) -> bool {
+    matches!(error.code, Code::LevelNotActive | Code::Unimplemented)
 }

@@ -1,6 +1,6 @@
 //! The list of pipelines, and the pages of a pipeline and of a run.
 
-use super::rows::{input, payload, status};
+use super::rows::{excerpt, input, payload};
 use super::{Paging, ROWS, Visitor, class, no_such_action, optional};
 use crate::graph::{Layout, notes};
 use crate::machine::{Answer, Command, JobView, PipelineView, Query, RunId, RunView, StageState};
@@ -255,7 +255,7 @@ pub(super) async fn act(
         ),
         "retry" => (
             Command::RetryRun { pipeline, run },
-            "The dead jobs run again.",
+            "The dead jobs are retried.",
         ),
         _ => return Err(no_such_action()),
     };

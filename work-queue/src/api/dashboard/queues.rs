@@ -1,9 +1,12 @@
 //! The overview, the list of queues, and the page of a queue with its actions.
 
-use super::jobs::Table as JobTable;
+use super::causes::{Failures, dead_letters};
+use super::filter::Filter;
+use super::jobs::Tabs;
+use super::rows::Rows;
 use super::workers::{resources, state as worker_state};
 use super::{Paging, ROWS, Visitor, attention, no_such_action, optional, word, worker_page};
-use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView};
+use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView, limits};
 use askama::Template;
 use axum::response::Response;
 use quorate_core::access::Role;
@@ -20,6 +23,8 @@ use std::sync::Arc;
 
 /// The limit on the queues of the overview, and on the workers and jobs on the page of a queue.
 const PREVIEW_ROWS: usize = 12;
+/// The limit on the queues whose longest waits the overview shows.
+const OLDEST_MAX: usize = 5;
 /// The number of workers, by name, from which the page of a queue chooses those that it shows.
 const WORKERS_COMPARED_MAX: u32 = 100;
 
@@ -33,13 +38,26 @@ struct Table {
 
 impl Table {
     /// Returns a page of the queues, and the `after` value of the next page.
-    async fn load(visit: &Visitor, after: Option<Name>) -> Result<(Self, Option<Name>), Error> {
-        let query = Query::Queues { after, limit: ROWS };
-        let (queues, next) = visit.query(query).await?.queues()?;
+    async fn load(
+        visit: &Visitor,
+        after: Option<Name>,
+        limit: u32,
+    ) -> Result<(Self, Option<Name>), Error> {
+        let (queues, next) = visit
+            .query(Query::Queues { after, limit })
+            .await?
+            .queues()?;
+        let mut hints = visit.hints(None);
+        // The dead jobs of later queues are known only from their hints.
+        let is_later = |hint: &Hint| {
+            next.as_ref()
+                .is_some_and(|last| *hint.name > *last.as_str())
+        };
+        hints.retain(|hint| !attention::replaces(hint) || is_later(hint));
         let table = Self {
             queues,
             series: visit.series("queue", None),
-            hints: visit.hints(None),
+            hints,
         };
         Ok((table, next))
     }
@@ -63,7 +81,7 @@ impl Table {
         match () {
             () if self.hints.iter().any(|it| it.name == queue.name.as_str()) => "warn",
             () if queue.paused => "paused",
-            () if queue.counts.dead > 0 => "dead",
+            () if queue.counts.dead > 0 || dead_letters(queue) > 0 => "dead",
             () if queue.counts.unfinished() == 0 => "ready",
             () => "held",
         }
@@ -119,20 +137,28 @@ struct Overview<'a> {
     dead: Vec<Hint>,
     rates: Html,
     table: Html,
-    has_more: bool,
+    /// The number of queues that the page has read, if its table lacks some.
+    compared: Option<usize>,
+    /// The last of these queues, if others follow.
+    next: Option<Name>,
     /// The queues whose ready jobs have waited longest.
     oldest: Vec<QueueView>,
+    /// The number of queues with ready jobs.
+    waiting: usize,
     cluster: Html,
 }
 
 pub(super) async fn overview(visit: Visitor) -> Result<Response, Error> {
-    let (table, cluster) = futures::join!(Table::load(&visit, None), visit.cluster_summary());
+    let table = Table::load(&visit, None, limits::PAGE_MAX);
+    let (table, cluster) = futures::join!(table, visit.cluster_summary());
     let (mut table, next) = table?;
     let mut queues = std::mem::take(&mut table.queues);
-    let dead = attention::load(&visit, (&queues, next.is_some())).await?;
-    let mut oldest = Vec::from_iter(queues.iter().filter(|it| it.counts.ready > 0).cloned());
+    let dead = attention::load(&visit, &queues).await?;
+    let has_wait = |queue: &&QueueView| queue.counts.ready > dead_letters(queue);
+    let mut oldest: Vec<_> = queues.iter().filter(has_wait).cloned().collect();
+    let waiting = oldest.len();
     oldest.sort_by_key(|queue| Reverse(queue.oldest_age_ms));
-    oldest.truncate(5);
+    oldest.truncate(OLDEST_MAX);
     queues.sort_by_key(|it| {
         (
             table.class(it) != "warn",
@@ -140,7 +166,7 @@ pub(super) async fn overview(visit: Visitor) -> Result<Response, Error> {
             it.counts.unfinished() == 0,
         )
     });
-    let has_more = next.is_some() || queues.len() > PREVIEW_ROWS;
+    let compared = (next.is_some() || queues.len() > PREVIEW_ROWS).then_some(queues.len());
     queues.truncate(PREVIEW_ROWS);
     table.queues = queues;
     let page = Overview {
@@ -150,8 +176,10 @@ pub(super) async fn overview(visit: Visitor) -> Result<Response, Error> {
         dead,
         rates: rates(&table.series),
         table: Html::of(&table),
-        has_more,
+        compared,
+        next,
         oldest,
+        waiting,
         cluster,
     };
     let json = ["/v1/hints", "/v1/queues", "/v1/history?kind=queue"].map(String::from);
@@ -170,7 +198,7 @@ pub(super) async fn list(
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
     let after = optional("page_token", &paging.page_token)?;
-    let (table, next) = Table::load(&visit, after).await?;
+    let (table, next) = Table::load(&visit, after, ROWS).await?;
     let table = Html::of(&table);
     let json = ["/v1/queues", "/v1/history?kind=queue"].map(String::from);
     Ok(visit.page("Queues", "Queues", &json, &List { table, next }))
@@ -183,7 +211,13 @@ struct Page<'a> {
     queue: &'a QueueView,
     hints: Vec<Hint>,
     charts: [Html; 2],
-    jobs: Html,
+    failures: Html,
+    tabs: Html,
+    filter: &'a Filter,
+    rows: Html,
+    /// The numbers of the jobs in the rows, and of all jobs in their state.
+    shown: u64,
+    total: u64,
     workers: Vec<(&'a WorkerView, &'a WorkerQueue)>,
     /// The number of workers, if the page shows only some of them.
     workers_total: Option<String>,
@@ -204,10 +238,18 @@ impl Page<'_> {
         self.queue.counts.leased == 0 && (self.queue.counts.ready > 0 || self.queue.paused)
     }
 
+    fn has_dead_jobs(&self) -> bool {
+        self.queue.held_dead > 0 || dead_letters(self.queue) > 0
+    }
+
     /// Returns the waiting jobs by rule. While other jobs are ready, the queue reports delayed and blocked jobs only as counts.
     fn reasons(&self) -> Vec<Reason> {
         let (counts, waiting) = (self.queue.counts, &self.queue.waiting);
-        let mut reasons = Vec::from_iter(waiting.iter().map(|it| Reason {
+        // The top of the page explains dead letters.
+        let rules = waiting
+            .iter()
+            .filter(|reason| reason.rule != Rule::DeadLetters);
+        let mut reasons = Vec::from_iter(rules.map(|it| Reason {
             jobs: it.jobs,
             rule: word(&it.rule),
             detail: sentence(&it.detail),
@@ -276,18 +318,24 @@ pub(super) async fn show(visit: Visitor, Path(name): Path<Name>) -> Result<Respo
     };
     workers.truncate(PREVIEW_ROWS);
     let series = visit.series("queue", Some(name.as_str()));
+    let mut hints = visit.hints(Some(name.as_str()));
+    hints.retain(|hint| !attention::replaces(hint));
+    let filter = Filter::of_state(state);
+    let in_state = counts.iter().find(|(other, _)| *other == state);
     let page = Page {
         visit: &visit,
         queue: &queue,
-        hints: visit.hints(Some(name.as_str())),
+        hints,
         charts: [states(&series), rates(&series)],
-        jobs: Html::of(&JobTable {
+        failures: Failures::summary(&queue),
+        tabs: Html::of(&Tabs {
             queue: &queue,
-            state,
-            label: "",
-            search: "",
-            jobs: &jobs,
+            filter: &filter,
         }),
+        filter: &filter,
+        rows: Html::of(&Rows::new(&jobs, &filter)),
+        shown: jobs.len() as u64,
+        total: in_state.map_or(0, |(_, count)| *count),
         workers,
         workers_total,
         is_operator: visit.may(Role::Operator, name.as_str()),

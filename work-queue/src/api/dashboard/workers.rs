@@ -16,6 +16,9 @@ use serde::Deserialize;
 use std::borrow::Borrow;
 use std::sync::Arc;
 
+/// The limit on the rows of one worker in the list. Its page has all its queues.
+const QUEUES_MAX: usize = 10;
+
 /// Returns the CSS class and the name of the state of a worker in a queue.
 pub(super) fn state(worker: &WorkerView, record: &WorkerQueue) -> (&'static str, &'static str) {
     match record.state {
@@ -117,6 +120,12 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
+    /// Returns the number of its running jobs. The view of a worker lists only the first ones.
+    fn running(&self) -> usize {
+        let records = self.worker.queues.iter();
+        records.map(|record| record.running as usize).sum()
+    }
+
     /// Returns the queues that the user operates, and whether the worker is active in each.
     fn operated(&self) -> Vec<(&WorkerQueue, bool)> {
         let records = self.worker.queues.iter();
