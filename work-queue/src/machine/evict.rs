@@ -14,6 +14,27 @@ const BYTES: u64 = 4 << 20;
 /// Unlike the limits of requests, this value is part of the replicated behavior.
 const AGE_MIN_MS: u64 = 10_000;
 
+#[cfg(feature = "next-level")]
+thread_local! {
+    static SIMULATED_AGE_MIN_MS: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+}
+
+/// Replaces the minimum age of an evicted job on this thread. In the little memory of a simulation, only a few jobs could otherwise
+/// be completed in that time.
+#[cfg(feature = "next-level")]
+#[doc(hidden)]
+pub fn simulate_eviction_age(ms: Option<u64>) {
+    SIMULATED_AGE_MIN_MS.set(ms);
+}
+
+fn age_min_ms() -> u64 {
+    #[cfg(feature = "next-level")]
+    if let Some(ms) = SIMULATED_AGE_MIN_MS.get() {
+        return ms;
+    }
+    AGE_MIN_MS
+}
+
 impl QueueStateMachine {
     /// Returns the command that evicts jobs from the queue whose evictable jobs take the most bytes.
     pub(super) fn next_eviction(&self, time: LogTime) -> Option<Command> {
@@ -24,7 +45,7 @@ impl QueueStateMachine {
         let queues = self.names.iter();
         let queues = queues.filter(|(_, id)| {
             self.index(**id)
-                .oldest_evictable(time, AGE_MIN_MS)
+                .oldest_evictable(time, age_min_ms())
                 .is_some()
         });
         let queues = queues.map(|(name, id)| (size(*id), name));
@@ -41,7 +62,7 @@ impl QueueStateMachine {
         let mut evicted = 0;
         while evicted < max
             && let Some(id) = self.names.get(queue)
-            && let Some(oldest) = self.index(*id).oldest_evictable(ctx.time, AGE_MIN_MS)
+            && let Some(oldest) = self.index(*id).oldest_evictable(ctx.time, age_min_ms())
         {
             self.remove(ctx, oldest);
             evicted += 1;

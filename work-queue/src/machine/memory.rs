@@ -88,7 +88,8 @@ impl QueueStateMachine {
         if level < limits::OUTAGE_LEVEL {
             return pressure.is_low().then(|| self.release_memory(time))?;
         }
-        let hold = pressure.stays_low();
+        // The lasting part is unknown until an entry follows the upgrade, and a stuck cluster logs no other one.
+        let hold = pressure.stays_low() || (pressure.is_low() && self.predates_outage_level());
         if hold != self.header.holds_dead_letters {
             return Some(Command::HoldDeadLetters { hold });
         }
@@ -125,10 +126,27 @@ impl QueueStateMachine {
         self.next_shortening(LogTime(time.0.saturating_sub(age_ms)), budget_bytes)
     }
 
+    /// Whether the last entry was applied below level 4.
+    fn predates_outage_level(&self) -> bool {
+        (1..limits::OUTAGE_LEVEL).contains(&self.level)
+    }
+
+    /// Implements `StateMachine::transient_bytes`. While that part is small, the leader starts work above its usual threshold. Before
+    /// level 4, dead letters would then fill the room that the upgrade needs, so everything counts.
+    pub(super) fn transient_memory(&self) -> u64 {
+        if self.predates_outage_level() {
+            self.memory_bytes()
+        } else {
+            self.footprint.transient
+        }
+    }
+
     /// Implements `StateMachine::advances_work`.
     pub(super) fn adds_only_transient_data(&self, command: &Command) -> bool {
         match command {
             Command::Settle { .. } | Command::OpenSession { .. } => true,
+            // Each job replaces a dead letter of the same size, which can then be evicted.
+            Command::RedriveListed { redrive, .. } => redrive.returns_to_origin(),
             // It replaces another one.
             Command::Checkpoint { lease, .. } => {
                 let execution = self.live_job(*lease).and_then(|job| job.execution.as_ref());

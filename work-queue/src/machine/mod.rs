@@ -90,6 +90,9 @@ mod worker;
 
 pub(crate) use blobs::Folder;
 pub(crate) use death::STALLED;
+#[cfg(feature = "next-level")]
+#[doc(hidden)]
+pub use evict::simulate_eviction_age;
 pub use leader_state::QueueLeaderState;
 pub use statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 pub use store::QueueStateMachine;
@@ -169,7 +172,7 @@ impl StateMachine for QueueStateMachine {
     }
 
     fn transient_bytes(&self) -> u64 {
-        self.footprint.transient
+        self.transient_memory()
     }
 
     fn reserved_bytes(&self) -> u64 {

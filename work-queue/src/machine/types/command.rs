@@ -428,6 +428,12 @@ impl Command {
             | Self::Broadcast { .. }
             | Self::CreateBatch { .. }
             | Self::Tick { .. } => Growth::Adds,
+            // Dead letters must be able to return although they fill the memory.
+            Self::RedriveListed { redrive, .. }
+                if redrive.returns_to_origin() && !redrive.dry_run =>
+            {
+                Growth::Continues
+            }
             Self::Redrive { redrive, .. } | Self::RedriveListed { redrive, .. }
                 if (redrive.to.is_some() || redrive.returns_to_origin()) && !redrive.dry_run =>
             {
