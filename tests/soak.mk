@@ -53,6 +53,7 @@ soak-queue-2:
 soak-queue-in-store:
 	$(SIMULATE) --pattern queue-in-store --from 100000 --seeds 50000
 	$(SIMULATE) --pattern disks --from 100000 --seeds 5000
+	$(SIMULATE) --pattern storms --from 100000 --seeds 5000
 
 soak-leases:
 	$(SIMULATE) --pattern election --from 100000 --seeds 50000

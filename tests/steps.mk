@@ -104,6 +104,7 @@ test-simulations: test-build-all
 	$(BIN)/simulate --pattern election --seeds 300
 	$(BIN)/simulate --pattern queue-in-store --seeds 40
 	$(BIN)/simulate --pattern disks --seeds 200
+	$(BIN)/simulate --pattern storms --seeds 200
 	$(BIN)/simulate --pattern stores --seeds 250
 	$(BIN)/simulate --pattern holders --seeds 120
 

@@ -76,6 +76,7 @@ macro_rules! simulation {
 
 simulation!(queue, Pattern::Queue, seeds = 20);
 simulation!(disks, Pattern::Disks, seeds = 16);
+simulation!(storms, Pattern::Storms, seeds = 16);
 simulation!(queue_in_store, Pattern::QueueInStore, seeds = 8);
 simulation!(election, Pattern::Election, seeds = 60);
 simulation!(stores, Pattern::Stores, seeds = 50);

@@ -32,7 +32,11 @@ fn known(pattern: Pattern) -> Vec<Known> {
         Pattern::Queue => bugs
             .chain(except(&[], value::Bug::ALL))
             .chain(except(
-                &[queue::Bug::ExpiryIgnoresExtension],
+                &[
+                    queue::Bug::ExpiryIgnoresExtension,
+                    queue::Bug::HistoriesKept,
+                    queue::Bug::LastAttemptShared,
+                ],
                 queue::Bug::ALL,
             ))
             .collect(),
@@ -48,6 +52,11 @@ fn known(pattern: Pattern) -> Vec<Known> {
             .chain(except(&[], &[core::Bug::AckWithoutRound]))
             .collect(),
         Pattern::Disks => except(&[], value::DiskBug::ALL).collect(),
+        Pattern::Storms => except(
+            &[],
+            &[queue::Bug::HistoriesKept, queue::Bug::LastAttemptShared],
+        )
+        .collect(),
         Pattern::Stores => except(&[], stores::Bug::ALL).collect(),
         Pattern::Holders => except(&[], quorate_work_queue::planted::Bug::ALL)
             .chain(except(&[], quorate_leader_election::planted::Bug::ALL))
@@ -58,6 +67,7 @@ fn known(pattern: Pattern) -> Vec<Known> {
 /// A seed for each bug that seed 1 does not detect. They are tried first, so a seed that no longer
 /// detects its bug only costs time. The output then shows the seed to enter here.
 const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
+    (Pattern::Queue, "AgeingIgnored", 2),
     (Pattern::Queue, "AnswerNotGated", 24),
     (Pattern::Queue, "BatchCancellationLost", 2),
     (Pattern::Queue, "BothCopiesRecorded", 3),
@@ -68,6 +78,7 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Queue, "DeletionLost", 2),
     (Pattern::Queue, "DrainNeverEnds", 3),
     (Pattern::Queue, "DryRunMoves", 2),
+    (Pattern::Queue, "FilterIgnored", 2),
     (Pattern::Queue, "InputJoinedEarly", 47),
     (Pattern::Queue, "InstalledWithoutValues", 2),
     (Pattern::Queue, "KeptRowsForgotten", 6),
@@ -84,6 +95,7 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Queue, "ValuesNotSynced", 7),
     (Pattern::Disks, "OpenErrorRetried", 6),
     (Pattern::Disks, "WorkIgnoresFollowers", 33),
+    (Pattern::Storms, "LastAttemptShared", 2),
     (Pattern::Election, "AckAfterExpiryProposed", 273),
     (Pattern::Election, "AckByOlderRound", 213),
     (Pattern::Election, "AckWithoutRound", 73),
@@ -100,7 +112,7 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Election, "RemovedNodeVotes", 4),
     (Pattern::Election, "RoundOfOldMembers", 3),
     (Pattern::Election, "TimeReadAfterAck", 289),
-    (Pattern::QueueInStore, "AckWithoutRound", 2),
+    (Pattern::QueueInStore, "AckWithoutRound", 73),
     (Pattern::QueueInStore, "AppendWithoutEpoch", 2),
     (Pattern::QueueInStore, "CounterNotRaised", 10),
     (Pattern::Stores, "AckOfConflict", 90),

@@ -30,6 +30,7 @@ mod report;
 mod rows;
 pub mod store;
 pub mod store_election;
+mod storms;
 mod sweep;
 mod workload;
 mod world;

@@ -103,6 +103,8 @@ pub(crate) struct SimNode<M: StateMachine> {
     pub(crate) snapshot_after_bytes: u64,
     /// Bytes of entries and of values that stay in memory after a snapshot.
     pub(crate) slack_bytes: u64,
+    /// The memory of the node in bytes.
+    pub(crate) memory_bytes: u64,
     /// The bit that the disk has flipped in each of these files.
     pub(crate) flipped: BTreeMap<String, u64>,
     /// Whether the node runs the next version from its next start on.
@@ -145,6 +147,7 @@ impl<M: StateMachine> SimNode<M> {
                 level: self.next.then_some(next_level::LEVEL),
                 snapshot_after_bytes: self.snapshot_after_bytes,
                 log_slack_bytes: self.slack_bytes,
+                memory_bytes: self.memory_bytes,
                 ..replica_config(self.id, seed, nonce)
             };
             let now = self.clock.now(at);

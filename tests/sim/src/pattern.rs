@@ -1,6 +1,6 @@
 //! The simulations that can be selected.
 
-use crate::{Run, holders, run, run_disks, run_election, run_in_store, store_election};
+use crate::{Run, holders, run, run_disks, run_election, run_in_store, store_election, storms};
 
 /// A pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -11,6 +11,8 @@ pub enum Pattern {
     QueueInStore,
     /// The work queue on small and unreliable disks
     Disks,
+    /// The work queue with little memory, whose jobs all fail for a while
+    Storms,
     /// Leader election
     Election,
     /// Leader election in a store, without a cluster
@@ -26,6 +28,7 @@ impl Pattern {
             Self::Queue => run,
             Self::QueueInStore => run_in_store,
             Self::Disks => run_disks,
+            Self::Storms => storms::run,
             Self::Election => run_election,
             Self::Stores => store_election::run,
             Self::Holders => holders::run,

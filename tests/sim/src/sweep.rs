@@ -1,6 +1,6 @@
 //! Runs a range of seeds.
 
-use crate::{Options, Pattern, Report, holders, store_election};
+use crate::{Options, Pattern, Report, holders, store_election, storms};
 use quorate_core::{ignore_poison, lock};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -125,6 +125,7 @@ fn missing(pattern: Pattern, sum: &Sum, seeds: u64) -> Vec<&'static str> {
                 "truncated files",
             ];
         }
+        Pattern::Storms => faults = storms::FAULT_NAMES.to_vec(),
         Pattern::Stores => faults = store_election::FAULT_NAMES.to_vec(),
         Pattern::Holders => faults = holders::FAULT_NAMES.to_vec(),
         Pattern::Queue => faults.extend([

@@ -71,6 +71,7 @@ impl<P: Workload> World<P> {
         for output in out {
             self.output(id, output);
         }
+        self.check_memory(id);
         self.after_store_turn(id, incarnation);
         self.begin_disk(id);
         self.schedule_wake(id);

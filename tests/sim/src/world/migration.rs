@@ -1,4 +1,5 @@
 //! Simulates a cluster that begins at the first machine level, and later activates the one that moves the values out of the rows.
+//! A run with little memory can begin at another level.
 
 use super::*;
 use quorate_core::types::LogTime;
@@ -29,15 +30,15 @@ impl<P: Workload> World<P> {
     /// Returns the newest machine level that a node reports to its peers.
     pub(super) fn reported_level(&self, node: &SimNode<P::Machine>) -> u16 {
         match self.migrates_at {
-            Some(at) if self.now < at => 1,
+            Some(at) if self.now < at => self.first_level,
             _ => node.level(),
         }
     }
 
-    /// Returns whether the level with values is active, or the run has no migration.
+    /// Returns whether a later level is active, or the run has no migration.
     pub(super) fn has_migrated(&self) -> bool {
         let mut levels = self.statuses.values().map(|status| status.level);
-        self.migrates_at.is_none() || levels.any(|level| level > 1)
+        self.migrates_at.is_none() || levels.any(|level| level > self.first_level)
     }
 
     /// Returns whether a node seems to be migrating. Its machine then needs the next entry at once.
@@ -54,6 +55,7 @@ impl<P: Workload> World<P> {
         if self.has_migrated() {
             return self.count("migrations");
         }
+        self.count_if_stuck();
         self.request_level(P::Machine::LEVEL);
         let delay = self.rng.range(1, ATTEMPT_EVERY_MS) * MS;
         self.at(self.now + delay, Event::Migrate);

@@ -5,6 +5,7 @@ mod clients;
 mod cluster;
 mod in_store;
 mod members;
+mod memory;
 mod migration;
 mod pods;
 mod random_faults;
@@ -20,7 +21,9 @@ use crate::node::{CLUSTER, Clock, DiskWork, RunningNode, SLACK_BYTES, SimNode};
 use crate::quorums::{Breach, Quorums};
 use crate::report::Report;
 use crate::store::Store;
-use crate::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
+use crate::workload::{
+    Call, CallResult, Effects, Kind, Record as _, Signal, SmallMemory, Workload,
+};
 use in_store::{InStore, StoreEvent};
 use members::Operator;
 use quorate_core::error::Error;
@@ -246,8 +249,11 @@ struct World<P: Workload> {
     upgrade: Option<Upgrade>,
     storage: Storage,
     in_store: Option<InStore>,
-    /// The time until which the cluster stays at the first machine level.
+    /// The time until which the cluster stays at `first_level`.
     migrates_at: Option<SimTime>,
+    /// The machine level at which a run with a migration begins.
+    first_level: u16,
+    small_memory: Option<SmallMemory>,
     trace: Option<u64>,
     steps: u64,
     counts: BTreeMap<&'static str, u64>,
@@ -296,6 +302,15 @@ impl<P: Workload> World<P> {
         let mut faults = Faults::draw(&mut rng);
         P::adjust(&mut faults, &mut rng);
         let network = Network::new(rng.fork());
+        let small_memory = P::small_memory(seed);
+        let has_versions = !P::HAS_BAD_DISKS && small_memory.is_none();
+        let (first_level, migrates_at) = match small_memory.and_then(|memory| memory.upgrade) {
+            Some((level, at_ms)) => (level, Some(at_ms * MS)),
+            None => (
+                1,
+                migration::draw::<P::Machine>(seed).filter(|_| has_versions),
+            ),
+        };
         Self {
             seed,
             now: 0,
@@ -316,10 +331,12 @@ impl<P: Workload> World<P> {
             request_last: 0,
             winding_down: false,
             pause_is_due: false,
-            upgrade: Upgrade::draw(seed).filter(|_| !P::HAS_BAD_DISKS),
+            upgrade: Upgrade::draw(seed).filter(|_| has_versions),
             storage: Storage::draw::<P::Machine>(seed),
             in_store: None,
-            migrates_at: migration::draw::<P::Machine>(seed).filter(|_| !P::HAS_BAD_DISKS),
+            migrates_at,
+            first_level,
+            small_memory,
             trace: None,
             steps: 0,
             counts: BTreeMap::new(),
@@ -365,7 +382,8 @@ impl<P: Workload> World<P> {
             .changes_members
             .unwrap_or(Operator::is_in_seed(self.seed));
         self.quorums = changes_members.then(Quorums::default);
-        self.storage.rotting.take_if(|_| changes_members);
+        let has_other_faults = changes_members || self.small_memory.is_some();
+        self.storage.rotting.take_if(|_| has_other_faults);
         let members: Members = (1..=3).map(|n| members::node_with(n, n)).collect();
         for member in &members.all {
             let next = self.begins_next();
@@ -397,6 +415,9 @@ impl<P: Workload> World<P> {
             clients_first: false,
             snapshot_after_bytes: self.snapshot_after_bytes,
             slack_bytes: self.storage.slack_bytes,
+            memory_bytes: self
+                .small_memory
+                .map_or(u64::MAX, |memory| memory.node_bytes),
             flipped: BTreeMap::new(),
             next,
             ruined: None,
@@ -613,10 +634,12 @@ impl<P: Workload> World<P> {
         if !self.has_failed(options) {
             self.check_end();
         }
+        let mut faults = format!("{:?}", self.drawn);
+        faults.extend(P::describe(self.seed).map(|plan| format!(", {plan}")));
         Report {
             seed: self.seed,
             replay: P::REPLAY,
-            faults: format!("{:?}", self.drawn),
+            faults,
             trace: self.trace,
             steps: self.steps,
             summary: self.ledger.summary(),
