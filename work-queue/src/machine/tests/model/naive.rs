@@ -38,6 +38,8 @@ pub(super) struct ModelJob {
     /// For a delayed job: when it becomes ready. For a final job: when it became final.
     pub(super) at: u64,
     pub(super) tries: Vec<Try>,
+    /// The number of earlier attempts, which were removed.
+    pub(super) forgotten_tries: usize,
     pub(super) failures: u32,
     pub(super) losses: u32,
     pub(super) releases: u32,
@@ -59,13 +61,17 @@ pub(super) struct ModelJob {
     /// The last error of a worker.
     pub(super) error: Option<Arc<str>>,
     pub(super) origin: Option<JobId>,
+    pub(super) origin_queue: Option<usize>,
     pub(super) has_moved: bool,
+    pub(super) is_isolated: bool,
+    pub(super) is_aged: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct ModelQueue {
     pub(super) settings: Settings,
     pub(super) paused: bool,
+    pub(super) has_moved: bool,
     pub(super) draining: bool,
     pub(super) incarnation: u32,
     pub(super) shares: Shares,
@@ -106,6 +112,7 @@ pub(super) struct Naive {
     /// The jobs that have moved and have no new ID yet, with their new queues and the times at which they are ready there.
     pub(super) moving: Vec<(ModelJob, usize, Option<u64>)>,
     pub(super) schedule: Option<ModelSchedule>,
+    pub(super) holds_dead_letters: bool,
 }
 
 pub(super) type Expected<T> = Result<T, Code>;
@@ -115,7 +122,7 @@ fn is_over(state: State) -> bool {
 }
 
 impl ModelJob {
-    fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.tries.iter().any(|one| one.outcome.is_none())
     }
 
@@ -134,6 +141,7 @@ impl Naive {
             let queue = ModelQueue {
                 settings: Settings::default(),
                 paused: false,
+                has_moved: false,
                 draining: false,
                 incarnation: self.incarnations,
                 shares: Shares::default(),
@@ -203,7 +211,7 @@ impl Naive {
         let held = self
             .jobs
             .iter()
-            .filter(|job| job.queue == queue && !self.is_kept(job));
+            .filter(|job| job.queue == queue && !self.is_kept(job) && !self.yields(job));
         if row.draining || (held.count() + new.len()) as u64 > row.settings.max_jobs {
             return Err(Code::OverQuota);
         }
@@ -235,6 +243,7 @@ impl Naive {
             at: later.map_or(self.now, |at| at.0),
             new,
             tries: Vec::new(),
+            forgotten_tries: 0,
             failures: 0,
             losses: 0,
             releases: 0,
@@ -252,12 +261,15 @@ impl Naive {
             holds_key: !has_window,
             error: None,
             origin: None,
+            origin_queue: None,
             has_moved: false,
+            is_isolated: false,
+            is_aged: false,
         });
     }
 
     /// Whether the job is final and is removed early if too many are stored.
-    fn is_kept(&self, job: &ModelJob) -> bool {
+    pub(super) fn is_kept(&self, job: &ModelJob) -> bool {
         job.retired.is_some()
             && (job.state != State::Dead || job.has_moved)
             && job.new.batch.is_none()
@@ -276,7 +288,7 @@ impl Naive {
         job.holds_key &= job.new.rules().dedupe != Some(Dedupe::Until(DedupeUntil::Begun));
         assert_eq!(lease.payload, job.new.payload);
         assert_eq!(lease.checkpoint, job.checkpoint);
-        assert_eq!(lease.attempt as usize, job.tries.len() + 1);
+        assert_eq!(lease.attempt as usize, job.attempt_count() + 1);
         assert_eq!(lease.batch, job.new.batch);
         assert_eq!(lease.joins, job.joins);
         assert!(
@@ -449,6 +461,7 @@ impl Naive {
             }
             AttemptOutcome::Lost => {
                 job.losses += 1;
+                job.is_isolated |= job.losses + 1 == max;
                 if job.losses >= max {
                     State::Dead
                 } else if job.losses == 1 {
@@ -505,7 +518,9 @@ impl Naive {
         job.retired = (is_over(job.state) && !needed && !job.is_running()).then_some(job.at);
         if job.state != State::Dead {
             job.skipped = false;
+            job.is_aged = false;
         }
+        job.is_isolated &= !is_over(job.state);
         if is_over(job.state) && matches!(job.new.rules().dedupe, Some(Dedupe::Until(_))) {
             job.holds_key = false;
         }
@@ -515,6 +530,7 @@ impl Naive {
         let has_dead_letter = self.queues[&job.queue].settings.dead_letter.is_some();
         if job.state == State::Dead
             && has_dead_letter
+            && !self.holds_dead_letters
             && job.new.batch.is_none()
             && job.joins.is_none()
         {
@@ -528,14 +544,18 @@ impl Naive {
         self.evict(queue);
     }
 
-    fn has_expired(&self, job: &ModelJob) -> bool {
+    pub(super) fn retention_end(&self, job: &ModelJob) -> Option<u64> {
         let retention = self.queues[&job.queue].settings.retention_ms;
         let retention = match job.state {
             State::Completed => retention.completed,
             State::Dead => retention.dead,
             _ => retention.cancelled,
         };
-        job.retired.is_some_and(|at| at + retention <= self.now)
+        Some(job.retired? + retention)
+    }
+
+    fn has_expired(&self, job: &ModelJob) -> bool {
+        self.retention_end(job).is_some_and(|end| end <= self.now)
     }
 
     fn evict(&mut self, queue: usize) {
@@ -588,7 +608,8 @@ impl Naive {
         job.at = from;
         job.deadline = job
             .deadline
-            .filter(|at| *at > from || !job.tries.is_empty());
+            .filter(|at| *at > from || job.attempt_count() > 0);
+        job.is_isolated = false;
         job.failures = 0;
         job.losses = 0;
         job.releases = 0;
@@ -702,7 +723,7 @@ impl Naive {
         Ok(())
     }
 
-    fn remove(&mut self, id: JobId) {
+    pub(super) fn remove(&mut self, id: JobId) {
         let joins = self.job(id).unwrap().joins;
         self.jobs.retain(|job| job.id != id);
         if let Some(batch) = joins {
@@ -899,6 +920,7 @@ impl Naive {
         self.now += ms;
         let now = self.now;
         self.expire_overdue();
+        self.end_isolations();
         for job in &mut self.jobs {
             for one in job.tries.iter_mut().filter(|one| one.outcome.is_none()) {
                 if one.timeout_ms.is_some_and(|ms| one.started + ms <= now) {
@@ -910,15 +932,7 @@ impl Naive {
                 job.at = now;
             }
         }
-        let gone: Vec<_> = self
-            .jobs
-            .iter()
-            .filter(|job| self.has_expired(job))
-            .map(|job| job.id)
-            .collect();
-        for id in gone {
-            self.remove(id);
-        }
+        self.end_retentions();
         self.forget_batches();
         self.advance_shares();
     }

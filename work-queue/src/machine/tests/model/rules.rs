@@ -82,7 +82,7 @@ impl Naive {
     pub(super) fn expire_overdue(&mut self) {
         let is_overdue = |job: &&ModelJob| {
             !job.state.is_final()
-                && job.tries.is_empty()
+                && job.attempt_count() == 0
                 && job.deadline.is_some_and(|at| at <= self.now)
         };
         let overdue: Vec<_> = self
@@ -193,6 +193,7 @@ impl Naive {
             self.add(copy(job.id), queue, new, None);
             let added = self.jobs.last_mut().unwrap();
             (added.origin, added.error) = (Some(job.id), job.error);
+            added.origin_queue = Some(job.queue);
             arrived.push(added.id);
         }
         arrived
@@ -262,21 +263,28 @@ impl Naive {
                 }
                 None if redrive.dry_run => {}
                 None => self.requeue(*id, from),
-                Some(to) => {
-                    let job = self.job(*id).unwrap();
-                    job.has_moved = true;
-                    let moving = (
-                        job.clone(),
-                        to,
-                        Some(from.max(job.at)).filter(|from| *from > now),
-                    );
-                    self.moving.push(moving);
-                    self.cancel(*id);
-                    self.arrive(copy);
-                }
+                Some(to) => self.move_job(*id, to, from, copy),
             }
         }
         Ok(ids.len() as u64)
+    }
+
+    /// Moves a job to another queue, where it is ready at `from` or after its delay.
+    pub(super) fn move_job(
+        &mut self,
+        id: JobId,
+        to: usize,
+        from: u64,
+        copy: &dyn Fn(JobId) -> JobId,
+    ) {
+        let now = self.now;
+        let job = self.job(id).unwrap();
+        job.has_moved = true;
+        let from = Some(from.max(job.at)).filter(|from| *from > now);
+        let moving = (job.clone(), to, from);
+        self.moving.push(moving);
+        self.cancel(id);
+        self.arrive(copy);
     }
 
     /// Handles the ticks that are due. `created` returns the job that the machine has enqueued for a tick.

@@ -176,6 +176,12 @@ impl Naive {
 
     /// Returns what a worker may receive next. With weighted fairness, there is one choice for each key.
     pub(super) fn choices(&self, queue: usize, worker: usize) -> Vec<Option<JobId>> {
+        let next = self.next_in_line(queue, worker).into_iter();
+        next.map(|id| id.filter(|id| self.may_add(worker, *id)))
+            .collect()
+    }
+
+    fn next_in_line(&self, queue: usize, worker: usize) -> Vec<Option<JobId>> {
         let row = &self.queues[&queue];
         let record = row.shares.workers.get(&worker).cloned().unwrap_or_default();
         let running = |is_own| {

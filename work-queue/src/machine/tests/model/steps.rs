@@ -50,6 +50,20 @@ pub(super) enum Step {
     Recover,
     SnapshotBegin,
     SnapshotSlice,
+    Outage(Outage),
+}
+
+/// A step that matters from machine level 4 on.
+#[derive(Clone, Debug)]
+pub(super) enum Outage {
+    Crash(usize),
+    Shorten(usize),
+    PassHours(u64),
+    EvictAged(usize),
+    HoldDeadLetters(bool),
+    /// Retries delayed jobs, or all failed jobs while it returns the dead letters.
+    RedriveListed(usize, bool),
+    MarkMoved(usize),
 }
 
 #[derive(Clone, Debug)]
@@ -300,6 +314,29 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Recover),
         1 => Just(Step::SnapshotBegin),
         3 => Just(Step::SnapshotSlice),
+    ]
+}
+
+/// Returns a step of a sequence in which many jobs lose their worker, die, and stay for days.
+pub(super) fn step_of_outage() -> impl Strategy<Value = Step> {
+    let outage = prop_oneof![
+        12 => (0..WORKERS).prop_map(Outage::Crash),
+        8 => (0..64_usize).prop_map(Outage::Shorten),
+        6 => select(vec![1, 23, 24, 24, 13 * 24]).prop_map(Outage::PassHours),
+        1 => (0..QUEUES).prop_map(Outage::EvictAged),
+        1 => any::<bool>().prop_map(Outage::HoldDeadLetters),
+        5 => (0..=SPARE, any::<bool>()).prop_map(|(q, back)| Outage::RedriveListed(q, back)),
+        1 => (0..=SPARE).prop_map(Outage::MarkMoved),
+    ];
+    let without_retention = settings().prop_map(|settings| Settings {
+        retention_ms: Retention::default(),
+        ..settings
+    });
+    prop_oneof![
+        12 => step(),
+        6 => outage.prop_map(Step::Outage),
+        2 => (0..QUEUES, 1..4_u32, 0..WORKERS).prop_map(|(q, n, w)| Step::Lease(q, n, None, w)),
+        1 => (0..QUEUES, without_retention).prop_map(|(q, s)| Step::Configure(q, s)),
     ]
 }
 

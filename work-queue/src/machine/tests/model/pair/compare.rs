@@ -1,5 +1,7 @@
 //! Compares what queries and events show of the machine with the state of the model.
 
+use super::super::naive::ModelQueue;
+use super::super::outages::DEAD_RETENTION_MS;
 use super::*;
 
 impl Pair {
@@ -41,7 +43,8 @@ impl Pair {
     /// Compares the results of all queries.
     pub(super) fn check(&mut self) {
         let leader = QueueLeaderState::new(&self.rig.machine, MonoInstant(0));
-        let ask = |query| self.rig.machine.query(&leader, self.rig.now, 1, query);
+        let level = QueueStateMachine::LEVEL;
+        let ask = |query| self.rig.machine.query(&leader, self.rig.now, level, query);
         for number in 0..=SPARE {
             let query = Query::Queue {
                 queue: queue_name(number),
@@ -53,10 +56,16 @@ impl Pair {
             let Ok(Answer::Queue(view)) = ask(query) else {
                 panic!("queue {number}")
             };
+            let ages = self.model.ages_dead_jobs(number);
+            let settings = Settings {
+                dead_retention_ms: ages.then_some(DEAD_RETENTION_MS),
+                ..row.settings.clone()
+            };
             assert_eq!(
                 (&view.settings, view.paused, view.draining),
-                (&row.settings, row.paused, row.draining)
+                (&settings, row.paused, row.draining)
             );
+            assert_eq!(view.moved_to.is_some(), row.has_moved);
             let jobs = || self.model.jobs.iter().filter(|job| job.queue == number);
             let count = |state| jobs().filter(|job| job.state == state).count() as u64;
             let c = view.counts;
@@ -91,7 +100,7 @@ impl Pair {
                 let job = jobs().find(|job| job.id == view.id).unwrap();
                 compare(view, job);
                 let ahead = order.iter().position(|other| other.id == job.id);
-                compare_rules(&view.waiting, job, row.paused, ahead.filter(|_| is_exact));
+                compare_rules(&view.waiting, job, row, ahead.filter(|_| is_exact));
                 if job.state == State::Ready {
                     let names = |rule| view.waiting.iter().any(|waiting| waiting.rule == rule);
                     assert_eq!(
@@ -207,6 +216,7 @@ fn compare(view: &JobView, job: &ModelJob) {
         .attempts
         .iter()
         .map(|attempt| (attempt.lease, attempt.outcome));
+    assert_eq!(view.attempt_count as usize, job.attempt_count());
     let skip = job.tries.len().saturating_sub(limits::ATTEMPTS_KEPT_MAX);
     assert!(shown.eq(job.tries[skip..].iter().map(|t| (t.lease, t.outcome))));
     assert_eq!(view.origin.as_ref().map(|origin| origin.job), job.origin);
@@ -214,11 +224,15 @@ fn compare(view: &JobView, job: &ModelJob) {
 }
 
 /// Checks that each rule that holds a job back is named.
-fn compare_rules(waiting: &[Waiting], job: &ModelJob, is_paused: bool, ahead: Option<usize>) {
+fn compare_rules(waiting: &[Waiting], job: &ModelJob, queue: &ModelQueue, ahead: Option<usize>) {
     let of = |rule| waiting.iter().filter(move |waiting| waiting.rule == rule);
     let waits = !job.state.is_final() && job.state != State::Leased;
     assert_eq!(waiting.len() > of(Rule::Batch).count(), waits);
-    assert_eq!(of(Rule::Paused).count() == 1, waits && is_paused);
+    assert_eq!(
+        of(Rule::Paused).count() == 1,
+        waits && queue.paused && !queue.has_moved
+    );
+    assert_eq!(of(Rule::Moved).count() == 1, waits && queue.has_moved);
     assert_eq!(
         of(Rule::Dependency).count(),
         if waits { job.unmet.len() } else { 0 }

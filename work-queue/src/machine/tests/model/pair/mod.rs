@@ -1,6 +1,7 @@
 //! Runs the machine and the model side by side: both receive each step, and all responses are compared.
 
 mod compare;
+mod outages;
 
 use super::super::*;
 use super::naive::{Expected, KEPT_MAX, ModelJob, Naive};
@@ -310,7 +311,7 @@ impl Pair {
             let choices = self.model.choices(queue, worker);
             assert!(
                 choices.contains(&Some(lease.job)),
-                "in order and within the limits (P7, P19, P21): {} {choices:?}",
+                "in order and within the limits (P7, P19, P21, P32): {} {choices:?}",
                 lease.job
             );
             let is_newer = |other: &LeaseId| number_of(other.0) < number_of(lease.id.0);
@@ -608,6 +609,7 @@ impl Pair {
                     None => Err(Code::NotFound),
                     Some(row) => {
                         row.paused = paused;
+                        row.has_moved &= paused;
                         row.draining &= paused;
                         Ok(())
                     }
@@ -807,6 +809,7 @@ impl Pair {
                 self.snapshot = Some((self.rig.machine.digest(1), Vec::new()));
             }
             Step::SnapshotSlice => self.slice(),
+            Step::Outage(step) => self.outage(step),
             _ => self.control(step),
         }
         self.settle_model();
