@@ -5,7 +5,7 @@
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
 ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -121,6 +121,10 @@ test-fuzz: test-build-all
 test-standby: test-build-all
 	$(call NEEDS,python3)
 	PYTHONPATH=tests/upgrade tests/sites/standby.py $(BIN)/quorate --one-way
+
+test-outage: test-build-all
+	$(call NEEDS,python3)
+	tests/upgrade/outage.py $(BIN)/quorate --jobs 60000 --memory 192
 
 test-standby-long: test-build-all
 	$(call NEEDS,python3)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import backlog
 import migration
+import outage
 import postgres
 import rolling
 from releases import RELEASES, Build, Release
@@ -43,6 +44,7 @@ SCENARIOS: dict[str, Callable[[ExitStack, Path, Build, Path], None]] = {
     "postgres": postgres.test,
     "python": test_python_package,
     "move": test_move,
+    "outage": lambda stack, work, old, present: outage.test(stack, work, old.quorate, present),
     "backlog": lambda stack, work, old, present: backlog.test(stack, work, old.quorate, present),
     "migration": lambda stack, work, old, present: migration.test(stack, work, old.quorate, present),
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use std::time::Duration;
 
 /// Serves the API of a replica, and returns its URL.
-async fn serve(node: &Queue) -> String {
+pub(crate) async fn serve(node: &Queue) -> String {
     let api = Api::new(node.service(), "serve", "0", CancellationToken::new());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -27,7 +27,7 @@ async fn at_level_1(dir: &tempfile::TempDir) -> Queue {
     of_release("0.1.0", dir).await
 }
 
-async fn of_release(version: &str, dir: &tempfile::TempDir) -> Queue {
+pub(crate) async fn of_release(version: &str, dir: &tempfile::TempDir) -> Queue {
     let corpus = format!("/../tests/corpus/{version}/work-queue/log");
     for file in std::fs::read_dir(env!("CARGO_MANIFEST_DIR").to_owned() + &corpus).unwrap() {
         let file = file.unwrap();

@@ -243,9 +243,9 @@ pub trait StateMachine: Sized + Send + 'static {
         pressure.is_low().then(|| self.release_memory(time))?
     }
 
-    /// Returns the part of [`StateMachine::memory_bytes`] that goes away without an operator.
+    /// Returns the part of [`StateMachine::memory_bytes`] that goes away without an operator at this machine level.
     #[doc(hidden)]
-    fn transient_bytes(&self) -> u64 {
+    fn transient_bytes(&self, _level: u16) -> u64 {
         0
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The *transient* part of a state goes away without an operator, like running attempts and the data that is stored only for
 //! inspection. The rest is *lasting*.
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 /// The size of the state, in sixteenths of the limit, from which the leader removes data that is stored only for inspection.
 const LOW: u64 = 10;

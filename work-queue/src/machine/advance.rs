@@ -66,7 +66,6 @@ impl QueueStateMachine {
     pub(super) fn advance_steps(&mut self, ctx: &mut Ctx<'_>) {
         self.steps_left = self.capacity.operation_steps;
         self.woken = None;
-        self.level = ctx.level;
         self.history
             .begin_entry(&mut self.header.revision, *ctx.token_last);
         self.windows.expire(ctx.time, self.capacity.steps);

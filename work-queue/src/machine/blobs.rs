@@ -143,6 +143,13 @@ pub(super) struct BlobsHeader {
     measured: Option<LogTime>,
 }
 
+impl BlobsHeader {
+    /// Whether the files have reached their quota.
+    pub(super) fn is_full(&self) -> bool {
+        (1..=self.usage.bytes).contains(&self.settings.quota_bytes)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Folders {
     pub(super) rows: Table<Folder, FolderRow>,

@@ -98,7 +98,7 @@ pub(super) struct IndexedFields {
     pub(super) footprint: Footprint,
     /// When the last attempt has ended, if the job can be shortened.
     history_end: Option<LogTime>,
-    is_aged: bool,
+    pub(super) is_aged: bool,
     /// See [`Job::isolated_until`].
     pub(super) isolated_until: Option<LogTime>,
 }

@@ -182,7 +182,8 @@ impl Lanes {
         }
 
         let can_run = changed(|fields| {
-            !fields.state.is_final() || (fields.state == State::Dead && !fields.has_moved)
+            let is_held = fields.state == State::Dead && !fields.has_moved && !fields.is_aged;
+            !fields.state.is_final() || is_held
         });
         let is_ready = changed(|fields| fields.state == State::Ready);
         if can_run == Some(true) {

@@ -88,10 +88,15 @@ impl QueueStateMachine {
         if level < limits::OUTAGE_LEVEL {
             return pressure.is_low().then(|| self.release_memory(time))?;
         }
-        // The lasting part is unknown until an entry follows the upgrade, and a stuck cluster logs no other one.
-        let hold = pressure.stays_low() || (pressure.is_low() && self.predates_outage_level());
+        let hold = pressure.stays_low();
         if hold != self.header.holds_dead_letters {
             return Some(Command::HoldDeadLetters { hold });
+        }
+        // Aged jobs keep their files from the cleanup.
+        if self.header.blobs.is_full()
+            && let Some(eviction) = self.next_aged_eviction()
+        {
+            return Some(eviction);
         }
         if !pressure.is_low() {
             return None;
@@ -126,15 +131,10 @@ impl QueueStateMachine {
         self.next_shortening(LogTime(time.0.saturating_sub(age_ms)), budget_bytes)
     }
 
-    /// Whether the last entry was applied below level 4.
-    fn predates_outage_level(&self) -> bool {
-        (1..limits::OUTAGE_LEVEL).contains(&self.level)
-    }
-
     /// Implements `StateMachine::transient_bytes`. While that part is small, the leader starts work above its usual threshold. Before
     /// level 4, dead letters would then fill the room that the upgrade needs, so everything counts.
-    pub(super) fn transient_memory(&self) -> u64 {
-        if self.predates_outage_level() {
+    pub(super) fn transient_memory(&self, level: u16) -> u64 {
+        if level < limits::OUTAGE_LEVEL {
             self.memory_bytes()
         } else {
             self.footprint.transient

@@ -171,8 +171,8 @@ impl StateMachine for QueueStateMachine {
         self.memory + others + rows as u64 + table
     }
 
-    fn transient_bytes(&self) -> u64 {
-        self.transient_memory()
+    fn transient_bytes(&self, level: u16) -> u64 {
+        self.transient_memory(level)
     }
 
     fn reserved_bytes(&self) -> u64 {

@@ -177,8 +177,6 @@ pub struct QueueStateMachine {
     /// For each dead-letter queue, the number of queues that name it.
     pub(super) dead_letter_queues: BTreeMap<Name, u64>,
 
-    /// The machine level of the last log entry, or 0 after a restore. Only the decisions of the leader depend on it.
-    pub(super) level: u16,
     /// The reason why this replica, if it leads, grants no leases.
     pub(super) shortage: Option<Shortage>,
     /// The last changes of jobs. Snapshots do not contain them.

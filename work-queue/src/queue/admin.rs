@@ -6,9 +6,15 @@ use crate::machine::{
     Answer, BatchId, BatchView, Causes, ChildView, Command, JobFilter, JobId, JobView, Query,
     QueueView, Redrive, WorkerView, limits,
 };
-use quorate_core::error::Error;
+use quorate_core::error::{Code, Error};
+use quorate_core::retry::Backoff;
 use quorate_core::text;
 use quorate_core::types::Name;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the return of dead letters waits for room. The memory of those that have returned is free after ten seconds.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Items of a list, and where the next page starts.
 type Page<T, C> = (Vec<T>, Option<C>);
@@ -42,6 +48,8 @@ impl Queue {
     /// every 10,000 jobs or fewer, so an error or a dropped future may leave the redrive incomplete.
     pub async fn redrive(&self, queue: &str, mut redrive: Redrive) -> Result<u64, Error> {
         let (queue, mut after, mut total) = (Name::new(queue)?, None, 0);
+        let mut progress_at = Instant::now();
+        let mut backoff = Backoff::default();
         loop {
             let command = Command::Redrive {
                 queue: queue.clone(),
@@ -49,6 +57,15 @@ impl Queue {
                 after,
             };
             let (count, next) = match self.execute(command).await {
+                Err(error)
+                    if error.code == Code::OverQuota
+                        && redrive.returns_to_origin()
+                        && total > 0
+                        && progress_at.elapsed() < ROOM_WAIT_MAX =>
+                {
+                    tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
+                    continue;
+                }
                 Err(error) if total > 0 => {
                     let done = format!(
                         "the redrive has stopped after {}",
@@ -59,6 +76,7 @@ impl Queue {
                 reply => reply?.redriven()?,
             };
             (total, after) = (total + count, next);
+            progress_at = Instant::now();
             let count = u32::try_from(count).unwrap_or(u32::MAX);
             redrive.max = redrive.max.map(|max| max.saturating_sub(count));
             if after.is_none() || redrive.max == Some(0) {

@@ -1,6 +1,7 @@
 //! Proves the features of the API that only one protocol has, or that differ between REST and gRPC.
 
 mod blobs;
+mod causes;
 mod grpc;
 mod idempotency;
 mod jobs;

@@ -57,6 +57,7 @@ const ROUTES: &[&str] = &[
     "PUT /v1/schedules/{schedule}",
     "GET /v1/schedules/{schedule}",
     "DELETE /v1/schedules/{schedule}",
+    "GET /v1/queues/{queue}/causes",
     "POST /v1/queues/{queue}/redrive",
     "GET /v1/queues/{queue}/scaling",
     "POST /v1/queues/{queue}/jobs",

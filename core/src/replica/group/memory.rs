@@ -63,10 +63,15 @@ impl<M: StateMachine> Group<M> {
         (used, self.state_bytes_max() / 8 * REJECT_NEW)
     }
 
+    /// Returns the memory that goes away without an operator, in bytes.
+    fn transient_bytes(&self) -> u64 {
+        self.state.machine.transient_bytes(self.state.level)
+    }
+
     /// Returns the size of the state from which accepted work does not start.
     fn work_bytes_max(&self) -> u64 {
         let limit = self.state_bytes_max();
-        if self.state.machine.transient_bytes() < limit / WORK_SHARE {
+        if self.transient_bytes() < limit / WORK_SHARE {
             limit / 8 * REJECT_ALL_WORK
         } else {
             limit / 8 * REJECT_WORK
@@ -164,7 +169,7 @@ impl<M: StateMachine> Group<M> {
         let pressure = Pressure {
             limit_bytes: self.state_bytes_max(),
             used_bytes,
-            lasting_bytes: used_bytes.saturating_sub(self.state.machine.transient_bytes()),
+            lasting_bytes: used_bytes.saturating_sub(self.transient_bytes()),
             is_disk_full: self.should_free_disk(now.mono),
         };
         let (index, time) = (self.state.index, self.log_time(now));

@@ -287,7 +287,7 @@ fn a_dead_join_can_be_retried_and_otherwise_ends_the_batch() {
     rig.run(Command::RetryJob { job: join }).unwrap();
     assert_eq!(rig.batch(batch).state, BatchState::Joining);
     assert_eq!(kill(&mut rig), join);
-    rig.pass(Settings::default().retention_ms.completed);
+    rig.pass(limits::DEAD_RETENTION_MS);
     rig.drain();
     assert_eq!(code(rig.ask(Query::Job { job: join })), Code::NotFound);
     assert_eq!(rig.batch(batch).state, BatchState::Dead);

@@ -653,6 +653,82 @@ fn the_additions_of_level_3_keep_their_encoding() {
     compare("golden_level_3.txt", out, rig);
 }
 
+#[test]
+fn the_additions_of_level_4_keep_their_encoding() {
+    let mut out = String::new();
+    let mut rig = Rig::new();
+    let suspect = NewJob {
+        max_attempts: Some(2),
+        ..job("isolated")
+    };
+    let ids = rig.enqueue(vec![job("aged"), suspect]);
+    let leases = rig.lease(None, 2).1;
+    rig.settle(leases[0].id, Settlement::Fail(Failure::dead("never")))
+        .unwrap();
+    rig.pass(86_400_000);
+    rig.expire(leases[1].id, ExpireCause::Silent);
+    let queue = name("q");
+    let filter = JobFilter {
+        cause: Some(text("0123456789ab")),
+        payload_contains: Some(text("p")),
+        origin: Some(name("o")),
+        ..JobFilter::default()
+    };
+    let settings = Box::new(Settings {
+        dead_retention_ms: Some(10_000),
+        ..Settings::default()
+    });
+    for command in [
+        Command::Configure {
+            queue: name("other"),
+            settings,
+        },
+        Command::ShortenHistories {
+            jobs: vec![(text("e"), vec![leases[0].id])],
+        },
+        Command::EvictAged {
+            queue: name("other"),
+            max: 300,
+        },
+        Command::HoldDeadLetters { hold: true },
+        Command::RedriveListed {
+            queue: queue.clone(),
+            redrive: Redrive {
+                to_origin: true,
+                dry_run: true,
+                ..Redrive::matching(filter.clone())
+            },
+            after: Some(JobId(6)),
+            jobs: ids.clone(),
+            next: Some(JobId(7)),
+        },
+        Command::MarkMoved {
+            queue: queue.clone(),
+            to: text("west"),
+        },
+    ] {
+        line(&mut out, "command", &command);
+        rig.run(command).unwrap();
+    }
+    for query in [
+        Query::Scan {
+            queue: queue.clone(),
+            filter,
+            only_failed: true,
+            after: None,
+        },
+        Query::Listed {
+            queue: queue.clone(),
+            jobs: ids[..1].to_vec(),
+        },
+        Query::Causes { queue, after: None },
+    ] {
+        hex(&mut out, "query", &quorate_core::codec::encode(&query));
+        line(&mut out, "answer", &rig.ask(query).unwrap());
+    }
+    compare("golden_level_4.txt", out, rig);
+}
+
 /// Compares these lines and a snapshot of the rig with a fixture.
 fn compare(file: &str, mut out: String, mut rig: Rig) {
     let path = format!("{}/src/machine/tests/{file}", env!("CARGO_MANIFEST_DIR"));

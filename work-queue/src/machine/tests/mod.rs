@@ -5,6 +5,7 @@
     reason = "helpers of tests take what reads best at the call"
 )]
 
+mod aged;
 mod batches;
 mod blobs;
 mod cache;
@@ -13,6 +14,7 @@ mod edition;
 mod events;
 mod golden;
 mod handovers;
+mod isolation;
 mod leader_state;
 mod leases;
 mod model;
@@ -25,7 +27,9 @@ mod schedules;
 #[cfg(feature = "planted-bugs")]
 mod seeds;
 mod sharing;
+mod shorten;
 mod snapshots;
+mod statistics;
 mod temporary;
 mod timeouts;
 
@@ -172,8 +176,12 @@ impl Rig {
     }
 
     pub(super) fn ask(&self, query: Query) -> Result<Answer, Error> {
+        self.ask_at(QueueStateMachine::LEVEL, query)
+    }
+
+    pub(super) fn ask_at(&self, level: u16, query: Query) -> Result<Answer, Error> {
         let leader = QueueLeaderState::new(&self.machine, MonoInstant(0));
-        self.machine.query(&leader, self.now, 1, query)
+        self.machine.query(&leader, self.now, level, query)
     }
 
     /// Applies the ticks that a new leader proposes, until none is due.

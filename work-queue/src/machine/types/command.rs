@@ -435,7 +435,7 @@ impl Command {
                 Growth::Continues
             }
             Self::Redrive { redrive, .. } | Self::RedriveListed { redrive, .. }
-                if (redrive.to.is_some() || redrive.returns_to_origin()) && !redrive.dry_run =>
+                if redrive.to.is_some() && !redrive.dry_run =>
             {
                 Growth::Adds
             }
