@@ -2,7 +2,7 @@
 
 use crate::connect;
 use crate::contexts::{self, advice, queues};
-use crate::doctor::{Hint, Report, Survey};
+use crate::doctor::{Finding, Hint, Report, Survey};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::rest;
@@ -36,7 +36,7 @@ const HERE: &str = "this host";
 
 const STORE_REMEDY: &str = "start the store, or correct `QUORATE_STORE` and its credentials";
 
-/// Find the problems of a node, a cluster or a client, and show how to fix them; exits 1 if there are any
+/// Find the problems of a node, a cluster or a client, and show how to fix them; exits 1 if there are any besides dead jobs
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples, for a client and its cluster, and for a node on its own host:
@@ -71,10 +71,10 @@ impl Doctor {
             }
         };
         output.print(&report)?;
-        match report.findings.len() {
-            0 => Ok(()),
-            _ => Err(Failure::silent(Exit::Refused)),
+        if report.findings.iter().any(Finding::is_failure) {
+            return Err(Failure::silent(Exit::Refused));
         }
+        Ok(())
     }
 }
 

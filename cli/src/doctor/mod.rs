@@ -14,6 +14,9 @@ pub(crate) use memory::{MEMORY_HINT, largest_queues};
 
 use serde::{Deserialize, Serialize};
 
+/// The kind of the hint about dead jobs.
+const DEAD_JOBS_HINT: &str = "dead_jobs";
+
 /// A problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
@@ -29,6 +32,11 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
+    /// Whether it makes the command fail. A healthy cluster has dead jobs for weeks, and scripts use the exit code as a health check.
+    pub(crate) fn is_failure(&self) -> bool {
+        self.check != DEAD_JOBS_HINT
+    }
+
     fn new(check: &str, subject: &str, problem: &str, remedy: &str) -> Self {
         Self {
             check: check.to_owned(),

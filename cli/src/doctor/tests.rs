@@ -300,3 +300,17 @@ fn a_lost_majority_needs_a_recovery_and_no_replacement() {
     assert!(advises("unsafe-recover") && advises("cluster restore"));
     assert!(!advises("cluster replace"), "{report:?}");
 }
+
+#[test]
+fn dead_jobs_are_reported_but_do_not_fail_the_command() {
+    let mut report = Report::default();
+    for check in ["dead_jobs", "moved_queue"] {
+        report.add(check, "queue mail", "it has jobs", "look");
+    }
+    let failures: Vec<_> = report
+        .findings
+        .iter()
+        .map(super::Finding::is_failure)
+        .collect();
+    assert_eq!(failures, [false, true]);
+}
