@@ -93,6 +93,15 @@ fn the_simulation_also_detects_the_bugs_of_the_queue_machine() {
     assert_detects(Pattern::Queue, has_model_case);
 }
 
+/// In these storms, dead letters or the dead jobs of a batch fill the memory.
+#[test]
+fn the_storms_that_have_found_bugs_keep_the_promises() {
+    for seed in [17, 37, 444] {
+        let report = Pattern::Storms.run()(seed, Options::default());
+        assert!(report.violations.is_empty(), "{report}");
+    }
+}
+
 #[test]
 fn stored_data_leads_to_the_recorded_states() {
     corpus::check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")).unwrap();

@@ -14,9 +14,9 @@
 //! Nothing here is replicated behavior.
 
 use super::planted::{self, Bug};
-use super::rows::{EXECUTION_MEMORY, Job};
+use super::rows::{EXECUTION_MEMORY, Job, JobFlags};
 use super::store::QueueStateMachine;
-use super::types::{Command, limits};
+use super::types::{Command, State, limits};
 use quorate_core::machine::StateMachine as _;
 use quorate_core::pressure::Pressure;
 use quorate_core::types::LogTime;
@@ -47,7 +47,9 @@ impl Footprint {
     /// Returns the footprint of a job that needs this much memory in total.
     pub(super) fn of(job: &Job, memory: u64, is_evictable: bool) -> Self {
         let keeps_result = job.batch().is_some() || job.stage().is_some();
-        let reserved = if keeps_result && !job.state.is_final() {
+        // A dead job keeps its room while it can be retried. New jobs would otherwise take it.
+        let can_be_retried = job.state == State::Dead && !job.flags.has(JobFlags::RETIRED);
+        let reserved = if keeps_result && (!job.state.is_final() || can_be_retried) {
             RESULT_MEMORY
         } else {
             0
