@@ -19,6 +19,14 @@ const TRAILERS: [&str; 8] = [
     "Try '",
 ];
 
+/// The limit on the unindented lines that continue the message of a Python exception. More lines are later output of the command.
+const MESSAGE_LINES_MAX: usize = 20;
+
+/// The words with which a line of a log begins.
+const LOG_LEVELS: [&str; 7] = [
+    "debug", "info", "warn", "warning", "error", "fatal", "critical",
+];
+
 /// The members in which JSON responses state an error, from the general to the specific.
 const ERROR_MEMBERS: [&str; 4] = ["error", "title", "message", "detail"];
 
@@ -35,10 +43,13 @@ pub(super) fn of_stderr(stderr: &str) -> Option<String> {
     let text = without_escapes(stderr);
     let mut lines: Vec<&str> = text.split_inclusive('\n').map(visible_part).collect();
     lines.retain(|line| has_words(line) && !is_trailer(line));
+    let last_visible = || text.rsplit(['\n', '\r']).find(|line| has_words(line));
     let line = go_panic(&lines)
+        .or_else(|| python_exception(&lines))
+        .map(str::to_owned)
         .or_else(|| before_stack_trace(&lines))
-        .or_else(|| text.rsplit(['\n', '\r']).find(|line| has_words(line)))?;
-    Some(on_one_line(line).trim().to_owned())
+        .or_else(|| last_visible().map(str::to_owned))?;
+    Some(on_one_line(&line).trim().to_owned())
 }
 
 /// Returns the message in the body of an error response. `is_cut` says that `body` is only its beginning.
@@ -103,24 +114,67 @@ fn go_panic<'a>(lines: &[&'a str]) -> Option<&'a str> {
     has_trace.then_some(panic[0])
 }
 
+/// Returns the first line of the exception with which the lines end. It follows the last frame. The heading of the traceback is not
+/// required, because the stored output lacks the beginning of a long one.
+fn python_exception<'a>(lines: &[&'a str]) -> Option<&'a str> {
+    let is_frame = |line: &&str| line.starts_with("  File \"") && line.contains("\", line ");
+    let is_unindented = |line: &&str| !line.starts_with([' ', '\t']);
+    let traceback = &lines[lines.iter().rposition(is_frame)?..];
+    let exception = traceback.iter().position(is_unindented)?;
+    let (exception, rest) = traceback[exception..].split_first()?;
+    let class = exception.split(':').next()?.trim_end();
+    let is_at_end = rest.iter().copied().filter(is_unindented).count() <= MESSAGE_LINES_MAX
+        && !rest.iter().copied().any(is_later_output);
+    (is_at_end && !class.contains(' ')).then_some(*exception)
+}
+
+/// Whether a line begins with a date, a time or a log level, or belongs to another stack trace.
+fn is_later_output(line: &str) -> bool {
+    let start = line.trim_start_matches('[');
+    let word = start.split([' ', ':', ']']).next().unwrap_or_default();
+    let after_digits = start.trim_start_matches(|next: char| next.is_ascii_digit());
+    (after_digits.len() < start.len() && after_digits.starts_with(['-', '/', ':']))
+        || LOG_LEVELS
+            .iter()
+            .any(|level| level.eq_ignore_ascii_case(word))
+        || line.contains("Traceback (most recent call last):")
+        || (line.starts_with([' ', '\t']) && line.trim_start().starts_with("at "))
+}
+
+/// Returns the innermost `cause` among the details of an error of Node.js.
+fn node_cause<'a>(details: &[&'a str]) -> Option<&'a str> {
+    let causes = details.iter().filter_map(|line| {
+        let line = line.trim_start();
+        line.strip_prefix("[cause]:")
+            .or(line.strip_prefix("cause:"))
+    });
+    causes
+        .map(|cause| cause.trim().trim_end_matches([' ', '{', ',', ':']))
+        .rfind(|cause| has_words(cause) && !matches!(*cause, "undefined" | "null"))
+}
+
 /// Returns the last line, or the one before the stack trace with which the lines end.
-fn before_stack_trace<'a>(lines: &[&'a str]) -> Option<&'a str> {
+fn before_stack_trace(lines: &[&str]) -> Option<String> {
+    let last_of = |lines: &[&str]| lines.last().copied().map(str::to_owned);
     let is_detail = |line: &&str| line.starts_with([' ', '\t', '#']);
     let is_frame = |line: &&str| {
         let line = line.trim_start();
         line.starts_with("at ") || line.starts_with("from ")
     };
     let Some(head) = lines.iter().rposition(|line| !is_detail(line)) else {
-        return lines.last().copied();
+        return last_of(lines);
     };
     let heading = lines[head].trim_end().to_ascii_lowercase();
     if matches!(heading.as_str(), "stack backtrace:" | "stack trace:") {
-        return lines[..head].last().copied();
+        return last_of(&lines[..head]);
     }
-    if lines[head + 1..].iter().any(is_frame) {
-        return Some(lines[head]);
+    let details = &lines[head + 1..];
+    if !details.iter().any(is_frame) {
+        return last_of(lines);
     }
-    lines.last().copied()
+    let mut error = lines[head].trim_end().to_owned();
+    error.extend(node_cause(details).map(|cause| format!(": {cause}")));
+    Some(error)
 }
 
 /// Removes the escape sequences of ECMA-48, such as colors and links.
@@ -210,6 +264,51 @@ mod tests {
             ("\x1b]0;title\nrefused\n", Some("refused")),
         ] {
             assert_eq!(of_stderr(stderr).as_deref(), cause, "{stderr:?}");
+        }
+    }
+
+    #[test]
+    fn an_error_of_node_ends_with_its_innermost_cause() {
+        for (details, cause) in [
+            (
+                "  [cause]: Error: refused\n      at g (net:1:1) {\n    errno: -111\n  }",
+                ": Error: refused",
+            ),
+            (
+                "  cause: Error: a\n      at g (net:1:1) {\n    [cause]: Error: b\n  }",
+                ": Error: b",
+            ),
+            ("  cause: undefined,\n  code: 7", ""),
+        ] {
+            let stderr = format!(
+                "TypeError: fetch failed\n    at f (a.js:1:7) {{\n{details}\n}}\n\nNode.js v20.1.0\n"
+            );
+            assert_eq!(
+                of_stderr(&stderr),
+                Some(format!("TypeError: fetch failed{cause}"))
+            );
+        }
+    }
+
+    #[test]
+    fn only_later_output_replaces_an_exception_of_python() {
+        let exception = "sqlalchemy.exc.IntegrityError: duplicate key";
+        let many_lines = "next file\n".repeat(MESSAGE_LINES_MAX + 1);
+        for (rest, cause) in [
+            (
+                "DETAIL:  Key exists.\n\n[SQL: INSERT INTO a\nVALUES (?)]\n[parameters: (7,)]\n",
+                exception,
+            ),
+            ("vat_id\n  Field required\n", exception),
+            ("2030-01-01 no route\n", "2030-01-01 no route"),
+            ("ERROR:root:no route\n", "ERROR:root:no route"),
+            ("Refused\n    at f (a.js:1:7)\n", "Refused"),
+            (many_lines.as_str(), "next file"),
+        ] {
+            let stderr = format!(
+                "Traceback (most recent call last):\n  File \"a.py\", line 1, in f\n    g()\n{exception}\n{rest}"
+            );
+            assert_eq!(of_stderr(&stderr).as_deref(), Some(cause), "{rest}");
         }
     }
 
