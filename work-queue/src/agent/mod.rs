@@ -68,6 +68,8 @@ mod streams;
 mod user;
 mod workdir;
 
+#[doc(hidden)]
+pub use attempt::EXIT_DEAD_ERROR;
 pub use checkpoint::restore_checkpoint;
 pub use config::{Config, JobExecutor, StdoutUse};
 pub use display::DisplayMode;

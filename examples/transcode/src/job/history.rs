@@ -4,6 +4,7 @@ use super::start::{Film, LABEL};
 use crate::item::{ENCODE, EXIT_UNREADABLE, Piece, SPLIT};
 use quorate_core::error::Error;
 use quorate_work_queue::JobFilter;
+use quorate_work_queue::agent::EXIT_DEAD_ERROR;
 use quorate_work_queue::machine::{Attempt, AttemptOutcome, JobView, State};
 
 /// Maximum length of a reason, in characters.
@@ -87,7 +88,11 @@ pub fn seconds(attempt: &Attempt) -> Option<f64> {
 
 /// Returns why a worker has refused the input of a job, if it has.
 pub(crate) fn refusal(view: &JobView) -> Option<&str> {
-    let last = view.attempts.last()?;
+    let Some(last) = view.attempts.last() else {
+        // The leader has shortened the history, so only the error shows the exit code.
+        let cause = view.last_error.strip_prefix(EXIT_DEAD_ERROR)?;
+        return Some(cause.strip_prefix(": ").unwrap_or(&view.last_error));
+    };
     let said = last.log_tail.trim().lines().last().unwrap_or(&last.error);
     (last.exit_code == Some(EXIT_UNREADABLE.into())).then_some(said)
 }
@@ -96,7 +101,9 @@ pub(crate) fn refusal(view: &JobView) -> Option<&str> {
 pub fn reason(view: &JobView) -> String {
     let last = view.attempts.last();
     let said = last.map_or("", |attempt| attempt.log_tail.trim());
-    let error = last.map_or("", |attempt| attempt.error.trim());
+    let error = last
+        .map_or(&view.last_error, |attempt| &attempt.error)
+        .trim();
     let text = match (said.lines().last(), error) {
         (Some(line), "") => line.to_owned(),
         (Some(line), error) if error.contains(line) => error.to_owned(),
@@ -105,4 +112,29 @@ pub fn reason(view: &JobView) -> String {
         (None, error) => error.to_owned(),
     };
     text.chars().take(REASON_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_work_queue::{JobId, LogTime, Name, NewJob};
+
+    fn shortened(last_error: &str) -> JobView {
+        let view = serde_json::json!({
+            "id": JobId::from(1), "queue": Name::new("q").unwrap(), "state": State::Dead, "job": NewJob::default(),
+            "enqueued": LogTime(0), "failures": 1, "losses": 0, "releases": 0, "attempts": [], "result_is_json": false,
+            "outputs": [], "waiting": [], "cancel_requested": false, "dead_reason": "it has died", "last_error": last_error,
+        });
+        serde_json::from_str(&view.to_string()).unwrap()
+    }
+
+    #[test]
+    fn a_job_without_its_attempts_keeps_its_refusal_and_its_reason() {
+        let refused = shortened(&format!("{EXIT_DEAD_ERROR}: no video stream"));
+        assert_eq!(refusal(&refused), Some("no video stream"));
+        let failed = shortened("disk full");
+        assert_eq!(refusal(&failed), None);
+        assert_eq!(reason(&failed), "disk full");
+        assert_eq!(reason(&shortened("")), "it has died");
+    }
 }
