@@ -46,6 +46,7 @@ class CausesTest(Test):
         retrying = self.fail_job("q", "A-2", "TimeoutError: after 20 s", retry=True)
         other = self.fail_job("q", "B & 3", "KeyError: 'sku'")
         timeouts, keys = self.queue.causes()
+        self.assertEqual((self.queue.causes()[0], self.queue.causes()[1:]), (timeouts, [keys]))
         self.assertEqual((timeouts.text, timeouts.dead, timeouts.retrying), ("TimeoutError: after # s", 1, 1))
         self.assertEqual((keys.example_job_id, keys.jobs), (other, 1))
         self.assertEqual([job.id for job in self.queue.jobs(cause=timeouts)], [dead, retrying])
@@ -79,6 +80,7 @@ class CausesTest(Test):
         job_id = self.fail_job("q", "A-1", "down")
         steps: list[tuple[Any, int]] = [
             ({"max_attempts": 3}, 14),
+            ({"retention": {"completed": 3600}}, 14),
             ({"dead_retention": timedelta(days=30)}, 30),
             ({"retention": {"completed": 60}}, 30),
             ({"retention": {"dead": timedelta(days=2)}}, 2),
@@ -90,6 +92,10 @@ class CausesTest(Test):
             assert removed_at
             self.assertEqual(round((removed_at - datetime.now(timezone.utc)) / timedelta(days=1)), days, changes)
             self.assertEqual(self.queue.info().dead_removed_at, removed_at)
+
+    def test_a_new_queue_keeps_the_default_for_dead_jobs_next_to_another_retention(self) -> None:
+        self.queue.configure(retention={"completed": 3600})
+        self.assertEqual(self.queue.info().settings["retention_ms"]["dead"], 14 * 86_400_000)
 
 
 class WithoutServerTest(TestCase):

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Any
+from typing import Any, overload
 
 from ._client import Client, segment
 from ._time import parse_instant
@@ -36,7 +36,7 @@ class Cause:
 
 @dataclass(frozen=True)
 class Causes:
-    """The causes of a queue. Iterating yields `items`."""
+    """The causes of a queue. Iterating and indexing use `items`."""
 
     items: list[Cause]
     """The causes, of which the first has the most jobs."""
@@ -45,6 +45,15 @@ class Causes:
 
     def __iter__(self) -> Iterator[Cause]:
         return iter(self.items)
+
+    @overload
+    def __getitem__(self, index: int) -> Cause: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> list[Cause]: ...
+
+    def __getitem__(self, index: int | slice) -> Cause | list[Cause]:
+        return self.items[index]
 
     def __len__(self) -> int:
         return len(self.items)

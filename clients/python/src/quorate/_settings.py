@@ -88,11 +88,16 @@ def _retentions(stored: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[s
     fields: dict[str, Any] = {}
     old = stored.get("retention_ms", _DAY_MS)
     retention = changes.get("retention_ms", old)
+    dead_retention = changes.get("dead_retention_ms")
     if isinstance(changes.get("retention_ms"), dict):
+        # The default for dead jobs ends with the retention of any state, which must not delete them earlier.
+        has_default = not stored or stored.get("dead_retention_ms") == _DEAD_RETENTION_UNSET_MS
+        if has_default and "dead" not in retention and dead_retention is None:
+            dead_retention = _DEAD_RETENTION_UNSET_MS
         if "dead" in retention and stored.get("dead_retention_ms") and "dead_retention_ms" not in changes:
             fields["dead_retention_ms"] = None
         retention = fields["retention_ms"] = _by_state(old) | retention
-    if changes.get("dead_retention_ms") == _DEAD_RETENTION_UNSET_MS and _by_state(retention) != _by_state(_DAY_MS):
+    if dead_retention == _DEAD_RETENTION_UNSET_MS and _by_state(retention) != _by_state(_DAY_MS):
         fields["retention_ms"] = _by_state(retention) | {"dead": _DEAD_RETENTION_UNSET_MS}
     return fields
 
