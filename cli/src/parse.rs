@@ -1,7 +1,7 @@
 //! Parsers for the values of options.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use quorate_work_queue::machine::State;
+use quorate_work_queue::machine::{State, limits};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StringDeserializer};
 use std::ffi::{OsStr, OsString};
@@ -38,6 +38,17 @@ pub(crate) fn positive_time(text: &str) -> Result<Duration, String> {
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
     let time = time(text)?;
     u64::try_from(time.as_millis()).map_err(|_| "the duration is too long".to_owned())
+}
+
+/// Parses the time for which final jobs are kept, and returns it in milliseconds.
+pub(crate) fn retention(text: &str) -> Result<u64, String> {
+    let ms = millis(text)?;
+    if !limits::RETENTION_MS.contains(&ms) {
+        let min_s = limits::RETENTION_MS.start() / 1_000;
+        let max_days = TIME_MAX.as_secs() / 86_400;
+        return Err(format!("the range is {min_s}s to {max_days}days"));
+    }
+    Ok(ms)
 }
 
 /// Parses a number of bytes: `4096`, `64KiB`, `8GiB`.

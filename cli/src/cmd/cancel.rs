@@ -9,7 +9,7 @@ use crate::parse;
 use crate::view::{AffectedJobs, by_state};
 use clap::Args;
 use quorate_core::text::count;
-use quorate_work_queue::{JobId, JobSelection, Queue, State};
+use quorate_work_queue::{JobId, JobSelection, Kind, Queue, State};
 
 #[derive(Debug, Args)]
 pub(super) struct Confirmed {
@@ -56,6 +56,9 @@ impl CancelOptions {
             output.notice("Jobs of pipelines are among the jobs, and each cancels its whole run.");
         }
         let mut jobs = preview.counts.iter().map(|(_, jobs)| jobs).sum();
+        if jobs == 0 {
+            self.explain_empty_selection(&to.queue, output).await;
+        }
         let states = by_state(preview.counts);
         if self.dry_run {
             let action = match jobs {
@@ -74,6 +77,29 @@ impl CancelOptions {
             jobs = to.queue.cancel_jobs(queue, selection).await?.count;
         }
         output.print(&AffectedJobs::new(jobs, "cancelled".to_owned()))
+    }
+
+    /// Prints why no job is selected, if a list of the jobs does not show it.
+    async fn explain_empty_selection(&self, client: &Queue, output: Output) {
+        let queue = &self.confirmed.queue;
+        self.filter
+            .report_unknown_cause(client, queue, output)
+            .await;
+        if self.filter.state != Some(State::Dead) {
+            return;
+        }
+        if let Ok(view) = client.inspect(queue).await
+            && view.counts.dead > 0
+            && view.held_dead == 0
+        {
+            let letters = view.settings.dead_letter.as_ref();
+            let letters = letters.map_or("QUEUE", |letters| letters.as_str());
+            output.notice(format!(
+                "All dead jobs of {queue} have moved to a dead-letter queue; `quorate queue cancel {letters}{} --origin {queue}` \
+                 cancels them there.",
+                self.filter.content_options()
+            ));
+        }
     }
 
     /// Counts the selected jobs of one state, or of each that can be cancelled.
@@ -119,8 +145,32 @@ impl Confirmed {
         if !self.yes {
             confirm(output, false, &self.deletion_question(to).await?)?;
         }
-        to.queue.delete(&self.queue).await?;
+        if let Err(error) = to.queue.delete(&self.queue).await {
+            let is_rejected = error.code.kind() == Kind::Rejected;
+            let mut failure = Failure::from(error);
+            if is_rejected && let Some(letters) = self.waiting_letters(&to.queue).await {
+                failure.message += &format!("\n{letters}");
+            }
+            return Err(failure);
+        }
         output.deleted(&self.queue)
+    }
+
+    /// Returns the sentence about the dead letters that wait in the queue, if there are any.
+    async fn waiting_letters(&self, client: &Queue) -> Option<String> {
+        let queue = &self.queue;
+        let view = client.inspect(queue).await.ok()?;
+        if !view.is_dead_letter_queue {
+            return None;
+        }
+        let causes = client.causes(queue).await.ok()?;
+        let has_letters = causes.items.iter().any(|cause| cause.dead_letters > 0);
+        has_letters.then(|| {
+            format!(
+                "Dead letters wait in {queue}; `quorate queue retry {queue} --to-origin` returns them to their queues, and \
+                 `quorate queue purge {queue}` discards them."
+            )
+        })
     }
 
     /// Fails if the cluster would refuse the deletion because of unfinished jobs.
@@ -131,9 +181,12 @@ impl Confirmed {
         let states = view.counts.by_state();
         if view.counts.unfinished() > 0 {
             let unfinished = states.into_iter().filter(|(state, _)| !state.is_final());
+            let remedy = self.waiting_letters(&to.queue).await;
+            let remedy = remedy.unwrap_or_else(|| {
+                format!("Let its workers finish, or run `quorate queue purge {queue}`.")
+            });
             return Err(Failure::refused(format!(
-                "{cluster} has {} in {queue}, so that queue cannot be deleted. Let its workers finish, or run \
-                 `quorate queue purge {queue}`.",
+                "{cluster} has {} in {queue}, so that queue cannot be deleted. {remedy}",
                 by_state(unfinished)
             )));
         }

@@ -5,9 +5,11 @@ use super::outputs::Outputs;
 use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
+use crate::pipeline::watch::release::quoted;
 use crate::progress::{print_events, watch_job};
 use crate::view::Page;
 use clap::{Args, Subcommand};
+use quorate_core::text::on_one_line;
 use quorate_work_queue::machine::{JobId, Position};
 
 /// List jobs, show, cancel, retry, skip and watch them
@@ -66,12 +68,14 @@ Existing files are not replaced. The command fails if a job is not completed, af
     #[command(after_help = "Example:\n  quorate jobs watch j10000000000000007 && echo done")]
     Watch {
         /// The job
+        #[arg(value_parser = job_id)]
         job: JobId,
     },
     /// Print each change of the state of a job, until it is completed, cancelled or moved to another queue
     #[command(after_help = "Example:\n  quorate jobs events j10000000000000007 -o json")]
     Events {
         /// The job
+        #[arg(value_parser = job_id)]
         job: JobId,
         /// Continue after the event with this ID
         #[arg(long, value_name = "ID")]
@@ -82,8 +86,19 @@ Existing files are not replaced. The command fails if a job is not completed, af
 #[derive(Debug, Args)]
 struct JobIds {
     /// The jobs, as `submit` and `jobs list` print them
-    #[arg(required = true, value_name = "JOB")]
+    #[arg(required = true, value_name = "JOB", value_parser = job_id)]
     jobs: Vec<JobId>,
+}
+
+/// Parses the ID of a job. Users often pass an ID of their own instead, which is in the payload.
+fn job_id(text: &str) -> Result<JobId, String> {
+    text.parse().map_err(|_| {
+        format!(
+            "this is not a job ID, which looks like j10000000000000007. To find a job by a text in its payload, run \
+             `quorate jobs list QUEUE --payload-contains={}`",
+            quoted(&on_one_line(text))
+        )
+    })
 }
 
 impl Jobs {
@@ -119,6 +134,9 @@ impl Jobs {
                 let jobs = async |limit| client.jobs(queue, filter.filter(), limit).await;
                 let page = Page::read(limit, jobs).await.map_err(search_failure)?;
                 page.print(output, "add --all, or raise --limit")?;
+                if page.items.is_empty() {
+                    filter.report_unknown_cause(client, queue, output).await;
+                }
                 if page.items.iter().any(|job| !job.error().is_empty()) {
                     output.note(format!(
                         "`quorate queue causes {queue}` groups the failed jobs by their whole errors."

@@ -2,6 +2,7 @@
 
 use super::cancel::{CancelOptions, Confirmed};
 use super::causes::CausesOptions;
+use super::retention::RetentionOptions;
 use super::retry::RetryOptions;
 use crate::connect::{self, Connection};
 use crate::errors::Outcome;
@@ -14,7 +15,7 @@ use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::types::Name;
 use quorate_work_queue::Queue as Client;
-use quorate_work_queue::machine::{Order, Position, Retention, Settings};
+use quorate_work_queue::machine::{Order, Position, Retention, Settings, limits};
 use std::time::Duration;
 
 /// Maximum time to find out whether a queue exists.
@@ -146,18 +147,8 @@ struct Set {
     /// Maximum size of their payloads
     #[arg(long, value_name = "BYTES", value_parser = parse::bytes)]
     max_bytes: Option<u64>,
-    /// How long final jobs are kept
-    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
-    retention: Option<u64>,
-    /// How long completed jobs are kept
-    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
-    retention_completed: Option<u64>,
-    /// How long dead jobs are kept; 14 days in a new queue
-    #[arg(long, alias = "dead-retention", value_name = "TIME", value_parser = parse::millis)]
-    retention_dead: Option<u64>,
-    /// How long cancelled jobs are kept
-    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
-    retention_cancelled: Option<u64>,
+    #[command(flatten)]
+    retention: RetentionOptions,
     /// Order within a priority: as enqueued, or the earliest deadline first
     #[arg(long, value_parser = parse::choice::<Order>(&["fifo", "deadline"]))]
     order: Option<Order>,
@@ -200,7 +191,7 @@ impl Queue {
             }
             Command::Get { one, .. } => return output.print(&client.inspect(&one.queue).await?),
             Command::Set(set) => {
-                set.apply(client).await?;
+                Box::pin(set.apply(to, output)).await?;
                 set.queue
             }
             Command::Pause(One { queue }) => {
@@ -238,12 +229,17 @@ impl Queue {
 
 impl Set {
     /// Changes the settings that are given. The API replaces all settings, so this starts from the current ones.
-    async fn apply(&self, client: &Client) -> Outcome {
-        let mut settings = match client.inspect(&self.queue).await {
-            Ok(view) => view.settings,
-            Err(error) if error.code == Code::NotFound => Settings::for_cluster(),
+    async fn apply(&self, to: &Connection, output: Output) -> Outcome {
+        let client = &to.queue;
+        let view = match client.inspect(&self.queue).await {
+            Ok(view) => Some(view),
+            Err(error) if error.code == Code::NotFound => None,
             Err(error) => return Err(error.into()),
         };
+        let old = view
+            .as_ref()
+            .map_or_else(new_settings, |view| view.settings.clone());
+        let mut settings = old.clone();
         set(&mut settings.lease_ms, self.lease);
         set(&mut settings.stall_ms, self.stall);
         set(&mut settings.timeout_ms, self.timeout);
@@ -252,15 +248,23 @@ impl Set {
         set(&mut settings.backoff.max_ms, self.backoff_max);
         set(&mut settings.max_jobs, self.max_jobs);
         set(&mut settings.max_bytes, self.max_bytes);
-        self.set_retention(&mut settings);
+        self.retention.apply(&mut settings);
         set(&mut settings.order, self.order);
         set(&mut settings.ageing_ms, self.ageing);
         if self.dead_letter.is_some() || self.no_dead_letter {
             settings.dead_letter.clone_from(&self.dead_letter);
         }
         self.sharing.apply(&mut settings);
+        if let Some(notice) = self.retention.replaced_default(&old, &settings) {
+            output.notice(notice);
+        }
+        if let Some(view) = &view {
+            self.retention
+                .confirm_loss(to, view, &settings, output)
+                .await?;
+        }
         // A retention of one day for all states counts as unset, so only the member of machine level 4 can select that day.
-        if let Some(ms) = self.retention_dead
+        if let Some(ms) = self.retention.retention_dead
             && settings.retention_ms == Retention::default()
         {
             let mut exact = settings.clone();
@@ -272,21 +276,13 @@ impl Set {
         }
         Ok(client.configure(&self.queue, settings).await?)
     }
+}
 
-    fn set_retention(&self, settings: &mut Settings) {
-        let kept_dead_ms = settings.kept_dead_ms();
-        let retention = &mut settings.retention_ms;
-        set(retention, self.retention.map(Into::into));
-        set(&mut retention.completed, self.retention_completed);
-        set(&mut retention.cancelled, self.retention_cancelled);
-        set(&mut retention.dead, self.retention_dead);
-        if self.retention.or(self.retention_dead).is_some() {
-            settings.dead_retention_ms = None;
-        } else if settings.kept_dead_ms() < kept_dead_ms {
-            // The default for dead jobs ends with the retention of any state, which must not delete them earlier.
-            settings.set_dead_retention_ms(kept_dead_ms);
-        }
-    }
+/// Returns the settings that a new queue reports.
+fn new_settings() -> Settings {
+    let mut settings = Settings::for_cluster();
+    settings.set_dead_retention_ms(limits::DEAD_RETENTION_MS);
+    settings
 }
 
 /// Returns the note "created queue …" if the queue does not exist yet. Commands that create a queue implicitly print it, so
@@ -299,7 +295,7 @@ pub(super) async fn note_if_queue_is_new(client: &Client, queue: &str) -> Option
 }
 
 /// Replaces a setting if there is a new value.
-fn set<T>(setting: &mut T, value: Option<T>) {
+pub(super) fn set<T>(setting: &mut T, value: Option<T>) {
     if let Some(value) = value {
         *setting = value;
     }

@@ -1,6 +1,7 @@
 //! `quorate queue retry`, or `redrive`: makes failed jobs ready again, or moves jobs to another queue.
 
 use super::filter::FilterOptions;
+use super::origins;
 use crate::confirm::{can_ask, cluster_name, confirm};
 use crate::connect::Connection;
 use crate::errors::Outcome;
@@ -9,7 +10,7 @@ use crate::parse;
 use crate::view::AffectedJobs;
 use clap::Args;
 use quorate_core::text::count;
-use quorate_work_queue::{Error, JobFilter, Name, Queue, Redrive, State, limits};
+use quorate_work_queue::{Code, Error, JobFilter, Name, Queue, QueueView, Redrive, State, limits};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Args)]
@@ -51,9 +52,41 @@ impl RetryOptions {
         if let Some(target) = self.to.as_ref().filter(|_| self.filter.origin.is_none()) {
             self.warn_of_other_origins(to, target, output).await?;
         }
-        let jobs = client.redrive(&self.queue, self.redrive()).await?;
-        output.print(&AffectedJobs::new(jobs, self.action()))?;
-        // The retry has succeeded, even if a role or an old server does not allow these requests.
+        // The retry does not depend on the requests for advice, which a role or an old server may not allow.
+        let mut source = None;
+        if self.to.is_none() && (self.to_origin || self.filter.origin.is_some()) {
+            source = client.inspect(&self.queue).await.ok();
+        }
+        let jobs = match client.redrive(&self.queue, self.redrive()).await {
+            Ok(jobs) => jobs,
+            Err(error) => {
+                if let Some(source) = source.filter(|_| error.code == Code::NotFound) {
+                    self.report_deleted_origins(client, &source, output).await;
+                }
+                return Err(error.into());
+            }
+        };
+        // Outside a dead-letter queue, only waiting jobs return, and only if their state is given.
+        let has_returned = jobs > 0 && self.filter.state.is_some_and(State::is_waiting);
+        let stays = !has_returned
+            && source
+                .as_ref()
+                .is_some_and(|source| !source.is_dead_letter_queue);
+        output.print(&AffectedJobs::new(jobs, self.action(stays)))?;
+        if stays {
+            output.notice(format!(
+                "{} is not a dead-letter queue, so no job returns to another queue.",
+                self.queue
+            ));
+        }
+        if let Some(source) = &source {
+            self.report_deleted_origins(client, source, output).await;
+        }
+        if jobs == 0 {
+            self.filter
+                .report_unknown_cause(client, &self.queue, output)
+                .await;
+        }
         if let Ok(Some(advice)) = self.jobs_left_out(client, jobs).await {
             output.notice(advice);
         }
@@ -71,13 +104,38 @@ impl RetryOptions {
         redrive
     }
 
-    fn action(&self) -> String {
+    /// Returns the effect on the jobs. `stays` says that none can return to an origin.
+    fn action(&self, stays: bool) -> String {
         let moved = if self.dry_run { "would move" } else { "moved" };
-        match self.to.as_ref().or(self.filter.origin.as_ref()) {
+        match self
+            .to
+            .as_ref()
+            .or(self.filter.origin.as_ref())
+            .filter(|_| !stays)
+        {
             Some(to) => format!("{moved} to {to}"),
-            None if self.to_origin => format!("{moved} back to the original queues"),
+            None if self.to_origin && !stays => format!("{moved} back to the original queues"),
             None if self.dry_run => "would run again".to_owned(),
             None => "will run again".to_owned(),
+        }
+    }
+
+    /// Prints each origin that no longer exists, with the command that moves its letters.
+    async fn report_deleted_origins(&self, client: &Queue, source: &QueueView, output: Output) {
+        let deleted = origins::deleted(client, &self.queue, self.filter.origin.as_ref()).await;
+        // After the deletion of its last origin, a queue is no dead-letter queue, and only their state selects its letters.
+        let state = if source.is_dead_letter_queue {
+            ""
+        } else {
+            "--state ready "
+        };
+        for origin in deleted.unwrap_or_default() {
+            let command =
+                self.command(&self.queue, &format!("{state}--origin {origin} --to QUEUE"));
+            output.notice(format!(
+                "The queue {origin} no longer exists, so its dead letters stay in {}; {command} moves them.",
+                self.queue
+            ));
         }
     }
 

@@ -43,13 +43,17 @@ impl CauseReport {
         let mut selection = format!("{} --cause {}", self.queue.name, cause.id);
         selection.extend(cause.origin.iter().map(|from| format!(" --origin {from}")));
         let command = |verb| advice::for_command(&format!("quorate {verb} {selection}"));
+        let mut example = cause.example.to_string();
+        if cause.example_error != cause.text {
+            example += &format!("  {}", cause.example_error);
+        }
         Table::fields()
-            .field("error", &cause.example_error)
+            .field("error", &cause.text)
             .field("jobs", jobs.join(", "))
             .field_if("origin", cause.origin.as_ref())
             .field("first", time(cause.first))
             .field("last", time(cause.last))
-            .field("example", cause.example)
+            .field("example", example)
             .field("list", command("jobs list"))
             .field("retry", command("queue retry"))
             .field("cancel", command("queue cancel"))

@@ -1,7 +1,7 @@
 //! Jobs and their attempts.
 
 use super::text::{age, blob, duration, excerpt, file_name, instant, or_dash, or_off, word};
-use super::value::{formatted, is_short, whole};
+use super::value::{formatted, is_short, unescaped, whole};
 use super::{Item, details};
 use crate::output::Render;
 use crate::pipeline::origin::input_of;
@@ -136,17 +136,24 @@ impl Item for JobView {
             .column("STATE", |job| word(job.state))
             .column(">TRIES", attempt_count)
             .column(">AGE", |job| age(job.enqueued))
-            .column("PROGRESS OR REASON", |job| match &job.progress {
-                Some(running) => progress(running),
-                None if !job.error().is_empty() => job.error().to_owned(),
-                None if !job.waiting.is_empty() => details(&job.waiting),
-                None => "-".to_owned(),
-            })
+            .column("PROGRESS OR REASON", progress_or_reason)
             .fit(Fit::Error)
-            .column("PAYLOAD", |job| payload(job, whole))
+            .column("PAYLOAD", |job| payload(job, unescaped))
             .column_if_any("RESULT", |job| job.has_lost("result").then_some(LOST))
             .column_if_any("INPUT", |job| input_of(&job.job.labels))
             .build()
+    }
+}
+
+fn progress_or_reason(job: &JobView) -> String {
+    if let Some(copy) = job.moved_to {
+        return format!("moved to {copy}");
+    }
+    match &job.progress {
+        Some(running) => progress(running),
+        None if !job.error().is_empty() => job.error().to_owned(),
+        None if !job.waiting.is_empty() => details(&job.waiting),
+        None => "-".to_owned(),
     }
 }
 

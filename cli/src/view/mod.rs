@@ -31,7 +31,7 @@ pub(crate) use page::Page;
 pub(crate) use pipeline::{RunReport, log_line, nodes, run_line, stage_table, unskipped_dead};
 pub(crate) use queue::{AffectedJobs, failed_note};
 pub(crate) use reason::{Reason, details};
-pub(crate) use text::{by_state, more_dead, or_dash};
+pub(crate) use text::{by_state, duration, more_dead, or_dash};
 
 use crate::output::{Document, Render};
 use crate::table::Table;

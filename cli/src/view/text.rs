@@ -59,7 +59,7 @@ pub(super) fn age(time: LogTime) -> String {
 }
 
 /// Returns a duration with at most two units.
-pub(super) fn duration(ms: u64) -> String {
+pub(crate) fn duration(ms: u64) -> String {
     let (seconds, rest) = (ms / 1_000, ms % 1_000);
     match seconds {
         0 => format!("{rest}ms"),

@@ -1,6 +1,7 @@
 //! Whole payloads and results.
 
 use super::text::size;
+use quorate_core::text::on_one_line;
 use serde::de::IgnoredAny;
 
 /// A longer value gets its own lines below the fields of its job.
@@ -14,6 +15,39 @@ pub(super) fn whole(bytes: &[u8]) -> String {
         Ok(text) => text.to_owned(),
         Err(_) => format!("{} of binary data", size(bytes.len() as u64)),
     }
+}
+
+/// Returns [`whole`] with the `\uXXXX` escapes of JSON decoded, so that a search for the text finds it. Control characters, quotes
+/// and backslashes keep their escapes.
+pub(super) fn unescaped(bytes: &[u8]) -> String {
+    let text = whole(bytes);
+    if !text.contains("\\u") || serde_json::from_str::<IgnoredAny>(&text).is_err() {
+        return text;
+    }
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text.as_str();
+    while let Some(start) = rest.find('\\') {
+        plain += &rest[..start];
+        rest = &rest[start..];
+        // In valid JSON, an ASCII character follows each backslash.
+        let (decoded, length) = decoded_escape(rest).unwrap_or_else(|| (rest[..2].to_owned(), 2));
+        plain += &decoded;
+        rest = &rest[length..];
+    }
+    plain + rest
+}
+
+/// Returns the printable character of the escape or the surrogate pair with which `text` begins, and the length of that.
+fn decoded_escape(text: &str) -> Option<(String, usize)> {
+    let unit = |start: usize| {
+        u16::from_str_radix(text.get(start..start + 6)?.strip_prefix("\\u")?, 16).ok()
+    };
+    let decoded = char::decode_utf16([unit(0)?].into_iter().chain(unit(6)))
+        .next()?
+        .ok()?;
+    let plain = decoded.to_string();
+    let is_printable = on_one_line(&plain) == plain && !matches!(decoded, '"' | '\\');
+    is_printable.then_some((plain, 6 * decoded.len_utf16()))
 }
 
 /// Whether a value fits next to its name.
@@ -65,6 +99,17 @@ pub(super) fn formatted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_printable_escapes_of_json_are_decoded() {
+        assert_eq!(
+            unescaped(br#"["M\u00fc\u00DFler \ud83d\ude00"]"#),
+            r#"["Müßler 😀"]"#
+        );
+        for same in [r#""\u001b\u000a\u202e\u0022\\u00fc\n""#, r"C:\u00fc\"] {
+            assert_eq!(unescaped(same.as_bytes()), same);
+        }
+    }
 
     #[test]
     fn formatting_changes_only_the_white_space_between_tokens() {

@@ -5,6 +5,7 @@ mod cluster;
 mod documents;
 mod errors;
 mod jobs;
+mod notices;
 mod on_call;
 mod queues;
 mod scripts;

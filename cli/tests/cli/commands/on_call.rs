@@ -1,6 +1,6 @@
 //! Tests the commands of an incident: find the causes of failed jobs, retry one cause, and find one job.
 
-use crate::support::{Dev, send, text};
+use crate::support::{Dev, send, text, until};
 use serde_json::{Value, json};
 
 fn post(dev: &Dev, path: &str, body: &Value) -> Value {
@@ -11,7 +11,7 @@ fn post(dev: &Dev, path: &str, body: &Value) -> Value {
 }
 
 /// Enqueues a job for each error, and fails its first attempt with it. The queue must have no ready job.
-fn fail(dev: &Dev, queue: &str, errors: &[&str], retry: bool) {
+pub(super) fn fail(dev: &Dev, queue: &str, errors: &[&str], retry: bool) {
     for error in errors {
         let job = json!({"payload": {"note": "x".repeat(120), "order": format!("for {error}")}});
         post(dev, &format!("queues/{queue}/jobs"), &job);
@@ -24,18 +24,18 @@ fn fail(dev: &Dev, queue: &str, errors: &[&str], retry: bool) {
 }
 
 /// Runs a command, and returns its stdout and its stderr.
-fn run(dev: &Dev, code: i32, line: &str) -> (String, String) {
+pub(super) fn run(dev: &Dev, code: i32, line: &str) -> (String, String) {
     let words: Vec<&str> = line.split_whitespace().collect();
     let output = dev.ends(code, &words);
     (text(&output.stdout), text(&output.stderr))
 }
 
-fn jobs(dev: &Dev, queue: &str, state: &str) -> Value {
+pub(super) fn jobs(dev: &Dev, queue: &str, state: &str) -> Value {
     dev.get(&format!("/v1/queues/{queue}"))["counts"][state].take()
 }
 
 /// Returns the first suggested command that begins with these words, without the name of the program.
-fn suggested<'a>(text: &'a str, words: &str) -> &'a str {
+pub(super) fn suggested<'a>(text: &'a str, words: &str) -> &'a str {
     let start = text.find(words).unwrap_or_else(|| panic!("{text}"));
     text[start..].split(['`', '\n']).next().unwrap()
 }
@@ -183,6 +183,10 @@ fn a_lack_of_memory_is_reported_with_the_largest_queues() {
     let labels: Value = (0..16).map(label).collect();
     let body = json!({"jobs": vec![json!({"payload": 1, "labels": labels}); 20]}).to_string();
     while send(dev.address, "POST /v1/queues/big/jobs", "", body.as_bytes()).0 < 300 {}
+    // A node measures its usage periodically.
+    until("the cluster reports its memory", || {
+        run(&dev, 0, "why").0.contains("memory")
+    });
     for (code, command) in [(0, "why"), (1, "doctor")] {
         let report = run(&dev, code, command).0;
         let named = report.matches("The most jobs are in big (");
