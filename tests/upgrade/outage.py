@@ -73,7 +73,7 @@ def retry_all(server: Server, **selection: object) -> int:
     token = ""
     while True:
         response = server.api("POST /v1/queues/orders/redrive", {**selection, "page_token": token})
-        retried += response["count"]
+        retried += int(response["count"])
         if not (token := response["next_page_token"]):
             return retried
 

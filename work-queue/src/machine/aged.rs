@@ -13,6 +13,21 @@ use quorate_core::types::{LogTime, Name};
 const JOBS_MAX: u64 = 200;
 
 impl Job {
+    /// Whether a job that is not completed may keep files from the cleanup.
+    pub(super) fn has_files(&self) -> bool {
+        let mut failures = self
+            .stored_attempts()
+            .iter()
+            .flat_map(|attempt| &attempt.failure);
+        self.option(|options| options.inputs.first().map(drop))
+            .is_some()
+            || failures.any(|failure| failure.log.is_some())
+            || self
+                .execution
+                .as_ref()
+                .is_some_and(|execution| execution.checkpoint.is_some())
+    }
+
     /// Whether a retired job is dead and can be retried. One that has moved continues elsewhere, and the batch or run of any other
     /// has ended.
     fn is_worth_keeping(&self) -> bool {
@@ -90,24 +105,32 @@ impl QueueStateMachine {
             .min()
     }
 
-    /// Returns the command that evicts the oldest aged jobs of the cluster.
-    pub(super) fn next_aged_eviction(&self) -> Option<Command> {
+    /// Returns the command that evicts the oldest aged jobs of the cluster, or of those that are `with_files`.
+    pub(super) fn next_aged_eviction(&self, with_files: bool) -> Option<Command> {
         let queues = self.names.iter();
         let aging = queues.filter(|(_, id)| self.queue(**id).settings.ages_dead_jobs());
-        let oldest = aging.filter_map(|(name, id)| Some((self.index(*id).aged.first()?, name)));
+        let oldest =
+            aging.filter_map(|(name, id)| Some((self.index(*id).oldest_aged(with_files)?, name)));
         let (_, queue) = oldest.min()?;
         Some(Command::EvictAged {
             queue: queue.clone(),
             max: JOBS_MAX,
+            with_files,
         })
     }
 
-    pub(super) fn evict_aged(&mut self, ctx: &mut Ctx<'_>, queue: &Name, max: u64) -> Reply {
+    pub(super) fn evict_aged(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        queue: &Name,
+        max: u64,
+        with_files: bool,
+    ) -> Reply {
         let mut evicted = 0;
         while evicted < max
             && let Some(id) = self.names.get(queue)
             && self.queue(*id).settings.ages_dead_jobs()
-            && let Some((_, oldest)) = self.index(*id).aged.first().copied()
+            && let Some((_, oldest)) = self.index(*id).oldest_aged(with_files)
         {
             self.remove(ctx, oldest);
             evicted += 1;

@@ -1,4 +1,4 @@
-//! Reduces an error to its *cause*: the text without the numbers, IDs and paths in which the errors of one outage differ.
+//! Reduces an error to its *cause*: the text without the numbers, IDs, paths and names in which the errors of one outage differ.
 //!
 //! This is not replicated behavior. The cause of a cause is the same text, because a shortened job may store it as its error.
 
@@ -7,7 +7,7 @@ use quorate_core::hash;
 use quorate_core::types::Name;
 
 /// Replaces what varies.
-const MASK: char = '#';
+pub(super) const MASK: char = '#';
 
 /// The bytes that remain of the beginning and of the end of a long cause. A traceback names its exception last.
 const HEAD_BYTES: usize = 300;
@@ -21,7 +21,7 @@ const ID_LEN_MIN: usize = 8;
 
 /// Returns the cause of an error.
 pub(super) fn text_of(error: &str) -> String {
-    let cause = mask(error);
+    let cause = mask(&mask_names(error));
     if cause.len() <= HEAD_BYTES + GAP.len() + TAIL_BYTES {
         return cause;
     }
@@ -40,6 +40,25 @@ pub(super) fn id_of(text: &str, origin: Option<&Name>) -> String {
     let origin = origin.map_or("", Name::as_str);
     let hash = hash::fold_bytes(hash::fold_bytes(0, origin.as_bytes()), text.as_bytes());
     format!("{:0CAUSE_ID_LEN$x}", hash >> (64 - 4 * CAUSE_ID_LEN))
+}
+
+/// Masks the names of people and places: quoted texts of several words that all begin with a capital letter.
+fn mask_names(mut text: &str) -> String {
+    let mut masked = String::with_capacity(text.len());
+    while let Some(open) = text.find(['\'', '"']) {
+        let (head, rest) = text.split_at(open + 1);
+        masked.push_str(head);
+        text = rest;
+        let quoted = rest
+            .split_once(&head[open..])
+            .map_or("", |(quoted, _)| quoted);
+        let is_capitalized = |word: &str| word.starts_with(char::is_uppercase);
+        if quoted.contains(' ') && quoted.split(' ').all(is_capitalized) && !quoted.contains(':') {
+            masked.push(MASK);
+            text = &rest[quoted.len()..];
+        }
+    }
+    masked + text
 }
 
 /// Masks each token of a text, and separates the tokens by single spaces.
@@ -138,6 +157,11 @@ mod tests {
                 "order # failed after # s",
             ),
             ("KeyError: 'vat_id'", "KeyError: 'vat_id'"),
+            (
+                "can't ship to 'Jürgen Müller' in \"São Paulo\"",
+                "can't ship to '#' in \"#\"",
+            ),
+            ("KeyError: 'No tax rate'", "KeyError: 'No tax rate'"),
             ("S3Error: no such key", "S3Error: no such key"),
             ("refused by 10.0.3.17:5432", "refused by #"),
             (

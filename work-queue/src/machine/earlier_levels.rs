@@ -34,7 +34,12 @@ fn downgrade_reason(reason: &mut Waiting) {
                          which frees the memory of failed attempts"
             .to_owned();
     }
-    if matches!(reason.rule, Rule::Memory | Rule::Disk | Rule::DeadLetters) {
+    if reason.rule == Rule::DeadLetters {
+        reason.rule = Rule::NoWorker;
+        reason.detail = "no worker has ever requested work from this dead-letter queue; `quorate jobs list` shows the errors of its jobs"
+            .to_owned();
+    }
+    if matches!(reason.rule, Rule::Memory | Rule::Disk) {
         reason.rule = Rule::Other;
     }
 }

@@ -12,10 +12,11 @@
 //! another queue, are never evicted.
 
 use super::dependency::Resolution;
+use super::execution::Grant;
 use super::lanes::Lanes;
 use super::memory::Footprint;
 use super::planted::{self, Bug};
-use super::rows::{Grant, Job, JobFlags, count_mut};
+use super::rows::{Job, JobFlags, count_mut};
 use super::types::{Counts, JobId, NewJob, Retention, State};
 use quorate_core::hash;
 use quorate_core::table::{DenseSet, SortedSet};
@@ -99,6 +100,7 @@ pub(super) struct IndexedFields {
     /// When the last attempt has ended, if the job can be shortened.
     history_end: Option<LogTime>,
     pub(super) is_aged: bool,
+    is_aged_with_files: bool,
     /// See [`Job::isolated_until`].
     pub(super) isolated_until: Option<LogTime>,
 }
@@ -136,6 +138,7 @@ impl IndexedFields {
             footprint,
             history_end: last.and_then(|attempt| Some(attempt.ended?.0)),
             is_aged: job.flags.has(JobFlags::AGED),
+            is_aged_with_files: job.flags.has(JobFlags::AGED) && job.has_files(),
             isolated_until: job.isolated_until(),
         }
     }
@@ -204,6 +207,8 @@ pub(super) struct QueueIndex {
     pub(super) aged: Timeline,
     /// Their size.
     pub(super) aged_bytes: u64,
+    /// Those of them that refer to files.
+    aged_with_files: Timeline,
     /// The jobs that can be shortened, by the end of their last attempt.
     pub(super) histories: Timeline,
     /// The size of their histories.
@@ -275,6 +280,9 @@ impl QueueIndex {
         if let Some(ended) = fields.history_end {
             toggle(&mut self.histories, (ended, fields.id), add);
             adjust(&mut self.history_bytes, fields.footprint.history, add);
+        }
+        if fields.is_aged_with_files {
+            toggle(&mut self.aged_with_files, (fields.at, fields.id), add);
         }
         if fields.isolated_until.is_some() && fields.state == State::Ready {
             adjust(&mut self.isolated_ready, 1, add);
@@ -371,6 +379,16 @@ impl QueueIndex {
     /// Returns the number of dead jobs that count towards `max_jobs`, because they have not moved.
     pub(super) fn held_dead(&self) -> u64 {
         self.counts.dead - self.evictable[1].len() as u64
+    }
+
+    /// Returns the oldest aged job, or the oldest one `with_files`, and when it has died.
+    pub(super) fn oldest_aged(&self, with_files: bool) -> Option<(LogTime, JobId)> {
+        let jobs = if with_files {
+            &self.aged_with_files
+        } else {
+            &self.aged
+        };
+        jobs.first().copied()
     }
 
     /// Returns the oldest aged job, and the oldest other dead job that is retired and has not moved.

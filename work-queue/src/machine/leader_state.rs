@@ -16,8 +16,9 @@
 //! therefore never use a lease if two heartbeats that omit it may still arrive.
 
 use super::damage::Copies;
+use super::execution::Grant;
 use super::planted::{self, Bug};
-use super::rows::{Grant, Job};
+use super::rows::Job;
 use super::store::QueueStateMachine;
 use super::temporary::QueueTimers;
 use super::types::{

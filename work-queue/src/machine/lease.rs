@@ -5,9 +5,10 @@
 //!
 //! A [`Grant`] is the record that a job stores for a live lease, whereas a [`Lease`] is what the worker receives.
 
+use super::execution::{AttemptRow, Grant};
 use super::planted::{self, Bug};
 use super::requester::Requester;
-use super::rows::{AttemptRow, Grant, JobFlags, QueueId};
+use super::rows::{JobFlags, QueueId};
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{

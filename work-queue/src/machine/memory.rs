@@ -13,8 +13,9 @@
 //!
 //! Nothing here is replicated behavior.
 
+use super::execution::{EXECUTION_MEMORY, ExecutionState};
 use super::planted::{self, Bug};
-use super::rows::{EXECUTION_MEMORY, Job, JobFlags};
+use super::rows::{Job, JobFlags};
 use super::store::QueueStateMachine;
 use super::types::{Command, State, limits};
 use quorate_core::machine::StateMachine as _;
@@ -62,7 +63,7 @@ impl Footprint {
             };
         }
         let execution = job.execution.as_deref();
-        let (in_memory, on_disk) = execution.map_or((0, 0), |execution| execution.history_bytes());
+        let (in_memory, on_disk) = execution.map_or((0, 0), ExecutionState::history_bytes);
         let is_running = job.grants().next().is_some();
         Self {
             transient: if is_evictable { memory } else { in_memory },
@@ -96,7 +97,7 @@ impl QueueStateMachine {
         }
         // Aged jobs keep their files from the cleanup.
         if self.header.blobs.is_full()
-            && let Some(eviction) = self.next_aged_eviction()
+            && let Some(eviction) = self.next_aged_eviction(true)
         {
             return Some(eviction);
         }
@@ -116,7 +117,9 @@ impl QueueStateMachine {
         }
         // The rest cannot be had again, or only by new work. It stays if the transient part will soon make room.
         let would_reject = pressure.stays_high() || pressure.is_disk_full;
-        let aged = would_reject.then(|| self.next_aged_eviction()).flatten();
+        let aged = would_reject
+            .then(|| self.next_aged_eviction(false))
+            .flatten();
         aged.or_else(|| (hold || would_reject).then(|| self.cache.next_eviction())?)
     }
 

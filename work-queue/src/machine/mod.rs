@@ -36,6 +36,7 @@ mod dependency;
 mod earlier_levels;
 mod enqueue;
 mod evict;
+mod execution;
 mod handover;
 mod history;
 mod index;
@@ -432,7 +433,7 @@ macro_rules! execute {
                     Command::ExpireQueues { queues } => Ok(self.expire_queues(ctx, &queues)),
                     Command::EvictCache { max } => Ok(self.evict_cache(max)),
                     Command::ShortenHistories { jobs } => Ok(self.shorten_histories(ctx, &jobs)),
-                    Command::EvictAged { queue, max } => Ok(self.evict_aged(ctx, &queue, max)),
+                    Command::EvictAged { queue, max, with_files } => Ok(self.evict_aged(ctx, &queue, max, with_files)),
                     Command::HoldDeadLetters { hold } => Ok(self.hold_dead_letters(hold)),
                     Command::RedriveListed { queue, redrive, after, jobs, next } => {
                         self.redrive_listed(ctx, &queue, &redrive, (after, jobs, next))

@@ -1,7 +1,8 @@
 //! Executes queries on the tables and, for progress, on the state of the leader.
 
+use super::execution::ExecutionState;
 use super::leader_state::QueueLeaderState;
-use super::rows::{Batch, ExecutionState, Job, QueueId};
+use super::rows::{Batch, Job, QueueId};
 use super::search::SCAN_MAX;
 use super::store::QueueStateMachine;
 use super::types::{

@@ -38,15 +38,6 @@ fn is_selected(redrive: &Redrive, job: &Job, now: LogTime) -> bool {
             .is_none_or(|label| job.has_label(label) || planted::is_active(Bug::FilterIgnored))
 }
 
-/// Returns the queue to which a redrive moves a job, or `None` if the job stays.
-fn destination<'a>(redrive: &'a Redrive, job: &'a Job) -> Option<&'a Name> {
-    let is_letter = job.is_waiting() && job.execution.is_none();
-    if is_letter && redrive.returns_to_origin() {
-        return Some(&job.links()?.origin.as_ref()?.queue);
-    }
-    redrive.to.as_ref()
-}
-
 impl QueueStateMachine {
     /// Executes a redrive for a limited number of jobs after `after`.
     pub(super) fn redrive(
@@ -95,6 +86,13 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         let queue = self.queue_id(name)?;
         self.check_redrive(name, redrive)?;
+        if let Some(origin) = redrive.origin.as_ref().filter(|_| redrive.to.is_none()) {
+            ensure!(
+                self.names.contains_key(origin),
+                NotFound,
+                "origin: there is no queue {origin}; correct the name, or name the queue to which its jobs move"
+            );
+        }
         self.claim_steps(jobs.len())?;
         let state = redrive.filter().state;
         let has_state = |job: &Job| match state {
@@ -122,16 +120,27 @@ impl QueueStateMachine {
         Ok(())
     }
 
+    /// Returns the queue to which a redrive moves a job, or `None` if the job stays. In an ordinary queue, a job that has had an
+    /// attempt belongs there, although it has an origin.
+    fn destination<'a>(&self, redrive: &'a Redrive, job: &'a Job) -> Option<&'a Name> {
+        let is_untried = job.is_waiting() && job.execution.is_none();
+        if redrive.returns_to_origin() && (is_untried || self.is_dead_letter_queue(job.queue)) {
+            return job.origin_queue();
+        }
+        redrive.to.as_ref()
+    }
+
     /// Returns a queue to which jobs can move.
     fn receiver(&self, name: &Name) -> Result<QueueId, Error> {
         self.check_not_temporary(name, "the moved jobs")?;
         self.queue_id(name)
     }
 
-    /// Whether a job can move, or else become ready. A job that is only scheduled for later keeps its time.
-    fn is_eligible(&self, id: JobId, job: &Job, moves: bool) -> bool {
-        if moves {
-            return can_move(job) && !self.has_pending_cancel(job);
+    /// Whether a job can move to a queue, or else become ready. A job that is only scheduled for later keeps its time. A dead letter
+    /// whose origin was deleted stays, and does not hold back the others.
+    fn is_eligible(&self, id: JobId, job: &Job, to: Option<&Name>) -> bool {
+        if let Some(to) = to {
+            return can_move(job) && !self.has_pending_cancel(job) && self.names.contains_key(to);
         }
         let is_retrying = job.state == State::Delayed && job.execution.is_some();
         (job.state == State::Dead || is_retrying)
@@ -173,10 +182,12 @@ impl QueueStateMachine {
                 job.queue == queue
                     && filter(job)
                     && is_selected(redrive, job, now)
-                    && self.is_eligible(id, job, destination(redrive, job).is_some())
+                    && self.is_eligible(id, job, self.destination(redrive, job))
             });
             if let Some(job) = selected {
-                let to = destination(redrive, job).map(|name| self.room_for(job, name));
+                let to = self
+                    .destination(redrive, job)
+                    .map(|name| self.room_for(job, name));
                 let to = match to.transpose() {
                     Ok(to) => to,
                     Err(error) if count == 0 => return Err(error),

@@ -1,9 +1,9 @@
 //! The retry policy: how an attempt counts toward the limits of its job, and when the job runs again.
 
 use super::backoff;
+use super::execution::ExecutionState;
 use super::outcome::FailureRow;
 use super::planted::{self, Bug};
-use super::rows::ExecutionState;
 use super::types::{AttemptOutcome, BackoffSettings, JobId, limits};
 
 /// The settings that decide about the retries of one job.

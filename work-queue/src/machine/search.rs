@@ -65,7 +65,7 @@ impl Classifier {
 }
 
 impl Job {
-    fn origin_queue(&self) -> Option<&Name> {
+    pub(super) fn origin_queue(&self) -> Option<&Name> {
         Some(&self.links()?.origin.as_ref()?.queue)
     }
 
@@ -146,9 +146,9 @@ impl QueueStateMachine {
         let mut found = Vec::new();
         let mut payload_bytes = 0;
         let next = self.examine((queue, filter.state), after, |id, job| {
-            let has_cause = |cause: &Arc<str>| {
+            let mut has_cause = |accepts: &dyn Fn(&Cause) -> bool| {
                 let standing = self.standing(job);
-                standing.is_some_and(|standing| classifier.classify(id, job, standing).id == *cause)
+                standing.is_some_and(|standing| accepts(classifier.classify(id, job, standing)))
             };
             let is_match = filter
                 .label
@@ -160,10 +160,15 @@ impl QueueStateMachine {
                     .is_none_or(|origin| job.origin_queue() == Some(origin))
                 && (!only_failed || self.standing(job).is_some())
                 && filter
-                    .error_contains
+                    .cause
                     .as_ref()
-                    .is_none_or(|text| job.mentions(text))
-                && filter.cause.as_ref().is_none_or(has_cause);
+                    .is_none_or(|id| has_cause(&|cause| cause.id == *id))
+                && filter.error_contains.as_deref().is_none_or(|text| {
+                    // A user may have copied the text from a cause.
+                    job.mentions(text)
+                        || (text.contains(cause::MASK)
+                            && has_cause(&|cause| cause.text.contains(text)))
+                });
             if is_match && filter.payload_contains.is_some() {
                 payload_bytes += job.payload.len();
                 found.push((id, self.values.show(&job.payload)));

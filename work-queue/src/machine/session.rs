@@ -1,6 +1,7 @@
 //! Sessions. A session lasts from the start of a worker to its end, and holds its leases.
 
-use super::rows::{Grant, Job, QueueId, Session};
+use super::execution::Grant;
+use super::rows::{Job, QueueId, Session};
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{

@@ -13,10 +13,11 @@
 //!   attempt ends in any other way while the other still runs, it does not count toward the job's limits on attempts.
 
 use super::check::{self, LeaseStatus};
+use super::execution::{AttemptRow, Grant};
 use super::outcome::{CompletionRow, FailureRow};
 use super::planted::{self, Bug};
 use super::retry_policy::RetryPolicy;
-use super::rows::{AttemptRow, Grant, Job, JobFlags};
+use super::rows::{Job, JobFlags};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     AttemptOutcome, CacheAction, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle,

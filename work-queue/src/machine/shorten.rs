@@ -7,7 +7,8 @@
 //! The leader chooses the jobs and the error that each keeps. Only the effect of its command is replicated behavior.
 
 use super::cause;
-use super::rows::{EXECUTION_MEMORY, ExecutionState, Job};
+use super::execution::{EXECUTION_MEMORY, ExecutionState};
+use super::rows::Job;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{AttemptOutcome, Command, LeaseId, Reply, State};
 use quorate_core::types::LogTime;

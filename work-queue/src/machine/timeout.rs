@@ -5,8 +5,9 @@
 //! when the job may run again (P4). In both cases the attempt has failed, whatever its holder reports.
 
 use super::advance::Alarm;
+use super::execution::Grant;
 use super::planted::{self, Bug};
-use super::rows::{Grant, Job};
+use super::rows::Job;
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{AttemptOutcome, Failure, LeaseId, RevokeCause, Settlement};

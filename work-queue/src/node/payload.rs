@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// A text to search for.
+/// A text to search for, in lower case.
 pub(super) struct PayloadText {
     text: String,
     /// The text without the spaces around the punctuation of JSON, if it has any such punctuation.
@@ -11,13 +11,14 @@ pub(super) struct PayloadText {
 
 impl PayloadText {
     pub(super) fn new(text: &str) -> Self {
+        let text = text.to_lowercase();
         Self {
-            text: text.to_owned(),
-            compact: text.contains([':', ',']).then(|| compact(text)),
+            compact: text.contains([':', ',']).then(|| compact(&text)),
+            text,
         }
     }
 
-    /// Whether a payload contains the text as it is, or with other escapes or spaces.
+    /// Whether a payload contains the text as it is, or in another case, or with other escapes or spaces.
     pub(super) fn is_in(&self, payload: &[u8]) -> bool {
         let written = String::from_utf8_lossy(payload);
         if self.matches(&written) {
@@ -28,7 +29,8 @@ impl PayloadText {
     }
 
     fn matches(&self, payload: &str) -> bool {
-        let matches_compact = |text: &String| compact(payload).contains(text);
+        let payload = payload.to_lowercase();
+        let matches_compact = |text: &String| compact(&payload).contains(text);
         payload.contains(&self.text) || self.compact.as_ref().is_some_and(matches_compact)
     }
 }
@@ -73,11 +75,12 @@ mod tests {
     fn a_text_is_found_in_the_json_of_any_producer() {
         for (text, payload, is_found) in [
             ("A-7", &br#"{"order":"A-7"}"#[..], true),
-            ("a-7", br#"{"order":"A-7"}"#, false),
+            ("a-7", br#"{"order":"A-7"}"#, true),
+            ("A-8", br#"{"order":"A-7"}"#, false),
             (r#""order": "A-7""#, br#"{"order":"A-7"}"#, true),
             (r#""id":7,"#, b"{\n  \"id\" : 7,\n  \"n\": 1}", true),
             (r#""id":7,"#, br#"{"id": 71, "n": 1}"#, false),
-            ("Müller", br#"{"name": "M\u00fcller"}"#, true),
+            ("MÜLLER", br#"{"name": "M\u00fcller"}"#, true),
             ("😀", br#"["\ud83d\ude00"]"#, true),
             ("in/a.mov", br#"{"path":"in\/a.mov"}"#, true),
             (r"C:\films", br#"{"path":"C:\\films"}"#, true),

@@ -1,5 +1,7 @@
 //! Proves the way from failed jobs to their causes, and that one filter lists, retries and cancels them.
 
+use super::enqueue_one;
+use crate::container::Container;
 use crate::levels::{of_release, serve};
 use quorate_work_queue::machine::{Command, Failure, LeaseRequest, Settle, Settlement};
 use quorate_work_queue::service::RequestContext;
@@ -109,6 +111,8 @@ async fn each_cause_can_be_listed_retried_and_cancelled() {
         queue.jobs("orders", of_cause(0), 100).await.unwrap().len(),
         20
     );
+    let by_text = filter(|filter| filter.error_contains = Some(causes[0].text.clone()));
+    assert_eq!(queue.jobs("orders", by_text, 100).await.unwrap().len(), 20);
     let mut preview = Redrive::matching(of_cause(0));
     preview.dry_run = true;
     assert_eq!(queue.redrive("orders", preview).await, Ok(20));
@@ -236,6 +240,46 @@ async fn dead_letters_return_to_the_queues_in_which_they_have_died() {
         assert_eq!(queue.redrive(name, all.clone()).await, Ok(0));
         assert_eq!(queue.inspect(name).await.unwrap().counts.ready, count);
     }
+}
+
+#[tokio::test]
+async fn a_letter_returns_after_an_attempt_and_a_deleted_origin_holds_back_no_other() {
+    let (_node, queue) = cluster().await;
+    let mut settings = Settings::default();
+    settings.dead_letter = Name::new("letters").ok();
+    for name in ["gone", "mail"] {
+        queue.configure(name, settings.clone()).await.unwrap();
+        fill(&queue, name, 2).await;
+        fail(&queue, name, 2, |_| Failure::dead("down")).await;
+    }
+    queue.delete("gone").await.unwrap();
+    fail(&queue, "letters", 3, |_| Failure::dead("still down")).await;
+    let mut all = Redrive::default();
+    all.to_origin = true;
+    assert_eq!(queue.redrive("letters", all).await, Ok(2));
+    assert_eq!(queue.inspect("mail").await.unwrap().counts.ready, 2);
+    let of_gone = filter(|filter| filter.origin = Name::new("gone").ok());
+    let refused = queue.redrive("letters", Redrive::matching(of_gone)).await;
+    assert_eq!(refused.unwrap_err().code, Code::NotFound);
+}
+
+#[tokio::test]
+async fn a_queue_can_be_stored_by_a_program_that_removes_only_the_members_of_0_1_2() {
+    let container = Container::start(false).await;
+    let http = container.http();
+    enqueue_one(&http).await;
+    let before = http.get("/v1/queues/q").await.ok();
+    let mut settings = before.clone();
+    for member in
+        "name paused draining counts held_dead bytes oldest_age_ms waiting added".split(' ')
+    {
+        settings.as_object_mut().unwrap().remove(member);
+    }
+    let after = http.put("/v1/queues/q", &settings).await.ok();
+    for member in ["retention_ms", "dead_retention_ms"] {
+        assert_eq!(after[member], before[member]);
+    }
+    assert_eq!(after["dead_retention_ms"], 14 * 86_400_000);
 }
 
 #[tokio::test]

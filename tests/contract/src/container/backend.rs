@@ -268,7 +268,10 @@ impl QueueService for Backend {
         }
         inner.entry(&caller.principal, None);
         let now = LogTime(clock::wall_ms());
-        let mut answer = inner.machine.query(&inner.leader_state, now, 1, query)?;
+        let mut answer =
+            inner
+                .machine
+                .query(&inner.leader_state, now, QueueStateMachine::LEVEL, query)?;
         if let Answer::BlobStore(view) = &mut answer {
             view.cluster_id = "c".into();
         }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The value of the field `state` that selects all states.
 pub(super) const ANY: &str = "any";
 
-/// The values of the field `matching`. The API compares a payload exactly. A loose comparison ignores case and includes the inputs,
+/// The values of the field `matching`. The API compares only the payload. A loose comparison includes the inputs,
 /// but it is slow and cannot select the jobs of an action.
 pub(super) const EXACT: &str = "exact";
 pub(super) const LOOSE: &str = "loose";

@@ -68,7 +68,7 @@ bodies! {
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
         /// Only the jobs of the cause with this ID. This and the next two members need machine level 4.
         #[schema(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
-        /// Only jobs whose payload contains this text.
+        /// Only jobs whose payload contains this text, in any case.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
         /// Only jobs that have moved here from this queue.
         origin: Option<Name>,
@@ -107,7 +107,7 @@ bodies! {
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
         /// Only the jobs of the cause with this ID. This and the next two members need machine level 4.
         #[schema(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
-        /// Only jobs whose payload contains this text.
+        /// Only jobs whose payload contains this text, in any case.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
         /// Only jobs that have moved here from this queue.
         origin: Option<Name>,
@@ -499,7 +499,7 @@ queries! {
         #[param(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
         /// Only the jobs of the cause with this ID. This and the next two parameters need machine level 4.
         #[param(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
-        /// Only jobs whose payload contains this text.
+        /// Only jobs whose payload contains this text, in any case.
         #[param(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
         /// Only jobs that have moved here from this queue.
         origin: Option<Name>,

@@ -10,6 +10,7 @@ mod json;
 mod leases;
 mod pipelines;
 mod routes;
+mod settings;
 mod uploads;
 
 pub(super) use blobs::{BlobStore, download};

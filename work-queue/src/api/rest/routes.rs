@@ -8,6 +8,7 @@ use super::json::{
 };
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
+use super::settings::Lenient;
 use crate::api::Api;
 use crate::blobs::remote::{NewUpload, UploadTarget};
 use crate::check::{range, within};
@@ -87,7 +88,7 @@ routes! {
         get "/v1/queues/{queue}" get_queue (queue: Name) -> 200 Queue: |call|
             call.show(Query::Queue { queue }, Answer::queue).await;
         /// Creates a queue or replaces its settings.
-        put "/v1/queues/{queue}" configure_queue (queue: Name) {settings: Json<Settings>} -> 200 Queue: |call|
+        put "/v1/queues/{queue}" configure_queue (queue: Name) {settings: Lenient<Settings>} -> 200 Queue: |call|
             call.change(Command::Configure { queue: queue.clone(), settings: settings.into() }, Query::Queue { queue }, Answer::queue).await;
         /// Deletes a queue. Fails unless all of its jobs are final.
         delete "/v1/queues/{queue}" delete_queue (queue: Name) -> 204 (): |call| {

@@ -62,7 +62,7 @@ fn the_settings_decide_how_long_a_dead_job_stays_and_survive_a_round_trip() {
     ] {
         let (mut rig, ids) = with_dead_jobs(settings.clone(), 1);
         let read = rig.queue().settings;
-        assert_eq!(read.retention_ms, settings.retention_ms);
+        assert_eq!(read, settings);
         assert_eq!(
             (read.dead_retention_ms, read.kept_dead_ms()),
             (reported, kept_ms)
@@ -139,15 +139,25 @@ fn an_aged_job_frees_its_key_and_can_be_retried() {
 }
 
 #[test]
-fn after_a_day_dead_jobs_give_way_to_the_quota_of_files() {
-    let (mut rig, _) = with_dead_jobs(Settings::default(), 2);
+fn after_a_day_dead_jobs_with_files_give_way_to_the_quota_of_files() {
+    let (mut rig, _) = with_dead_jobs(Settings::default(), 1);
+    let mut film = job("film");
+    film.inputs.push(Blob {
+        uri: text("in/film.mov"),
+        sha256: text(""),
+        size: 1,
+    });
+    rig.enqueue(vec![film]);
+    let lease = rig.lease_one();
+    rig.settle(lease.id, Settlement::Fail(Failure::dead("no")))
+        .unwrap();
     let settings = BlobSettings {
         quota_bytes: 100,
         ..BlobSettings::default()
     };
     rig.run(Command::ConfigureBlobs { settings }).unwrap();
     dead_after(&mut rig, DAY_MS);
-    for (bytes, left) in [(99, 2), (100, 0)] {
+    for (bytes, left) in [(99, 2), (100, 1)] {
         let measurement = Command::CollectBlobs {
             cluster_id: text("c"),
             names: Vec::new(),

@@ -671,7 +671,7 @@ fn the_additions_of_level_4_keep_their_encoding() {
     let filter = JobFilter {
         cause: Some(text("0123456789ab")),
         payload_contains: Some(text("p")),
-        origin: Some(name("o")),
+        origin: Some(name("other")),
         ..JobFilter::default()
     };
     let settings = Box::new(Settings {
@@ -689,6 +689,7 @@ fn the_additions_of_level_4_keep_their_encoding() {
         Command::EvictAged {
             queue: name("other"),
             max: 300,
+            with_files: true,
         },
         Command::HoldDeadLetters { hold: true },
         Command::RedriveListed {

@@ -18,7 +18,7 @@ pub struct JobFilter {
     pub error_contains: Option<Arc<str>>,
     /// Only the jobs of the [`Cause`](super::Cause) with this ID.
     pub cause: Option<Arc<str>>,
-    /// Only jobs whose payload contains this text. In JSON, escapes and the spaces between tokens do not matter. A payload in the
+    /// Only jobs whose payload contains this text, in any case. In JSON, escapes and the spaces between tokens do not matter. A payload in the
     /// blob store is not searched.
     pub payload_contains: Option<Arc<str>>,
     /// Only jobs that have moved here from this queue.

@@ -178,7 +178,7 @@ impl Default for BackoffSettings {
 }
 
 /// Settings of a queue. Absent fields get their default values.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema), schema(as = QueueSettings))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -306,6 +306,58 @@ impl Settings {
     #[doc(hidden)]
     pub fn byte_quota(&self) -> Option<u64> {
         Some(self.max_bytes).filter(|bytes| *bytes < Self::MAX_BYTES_ON_DISK)
+    }
+}
+
+/// A `dead_retention_ms` that counts as unset equals `None`, so that a queue reports settings that equal those that it was given.
+impl PartialEq for Settings {
+    fn eq(&self, other: &Self) -> bool {
+        let Self {
+            lease_ms,
+            stall_ms,
+            max_attempts,
+            backoff,
+            max_jobs,
+            max_bytes,
+            retention_ms,
+            order,
+            ageing_ms,
+            dead_letter,
+            concurrency,
+            rate,
+            fairness,
+            max_jobs_per_key,
+            max_bytes_per_key,
+            quarantine,
+            speculation,
+            timeout_ms,
+            dead_retention_ms: _,
+            #[cfg(feature = "next-level")]
+            added,
+        } = self;
+        #[cfg(feature = "next-level")]
+        if *added != other.added {
+            return false;
+        }
+        *lease_ms == other.lease_ms
+            && *stall_ms == other.stall_ms
+            && *max_attempts == other.max_attempts
+            && *backoff == other.backoff
+            && *max_jobs == other.max_jobs
+            && *max_bytes == other.max_bytes
+            && *retention_ms == other.retention_ms
+            && *order == other.order
+            && *ageing_ms == other.ageing_ms
+            && *dead_letter == other.dead_letter
+            && *concurrency == other.concurrency
+            && *rate == other.rate
+            && *fairness == other.fairness
+            && *max_jobs_per_key == other.max_jobs_per_key
+            && *max_bytes_per_key == other.max_bytes_per_key
+            && *quarantine == other.quarantine
+            && *speculation == other.speculation
+            && *timeout_ms == other.timeout_ms
+            && self.own_dead_retention_ms() == other.own_dead_retention_ms()
     }
 }
 

@@ -31,6 +31,7 @@ mod rules;
 mod run;
 mod schedule;
 mod sharing;
+mod target;
 mod view;
 mod worker;
 
@@ -55,5 +56,6 @@ pub use rules::*;
 pub use run::*;
 pub use schedule::*;
 pub use sharing::*;
+pub use target::*;
 pub use view::*;
 pub use worker::*;

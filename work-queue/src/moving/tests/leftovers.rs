@@ -66,7 +66,7 @@ async fn the_retention_of_dead_jobs_moves_also_for_a_dead_letter_queue() {
     east.set("dead", |settings| settings.set_dead_retention_ms(month_ms))
         .await;
     east.set("q", |settings| {
-        settings.dead_letter = Name::new("dead").ok()
+        settings.dead_letter = Name::new("dead").ok();
     })
     .await;
     west.client.enqueue("dead", &1).await.unwrap();

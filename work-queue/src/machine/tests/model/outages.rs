@@ -2,6 +2,7 @@
 
 use super::super::*;
 use super::naive::{Expected, ModelJob, Naive};
+use super::steps::SPARE;
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
 pub(super) const DEAD_RETENTION_MS: u64 = 14 * 24 * HOUR_MS;
@@ -104,6 +105,8 @@ impl Naive {
         copy: &dyn Fn(JobId) -> JobId,
     ) -> Expected<u64> {
         self.queues.get(&queue).ok_or(Code::NotFound)?;
+        let mut sources = self.queues.values();
+        let holds_letters = queue == SPARE && sources.any(|row| row.settings.dead_letter.is_some());
         let mut count = 0;
         for id in ids {
             let job = self
@@ -113,11 +116,15 @@ impl Naive {
                 continue;
             };
             let has_begun = job.attempt_count() > 0;
-            let is_letter = matches!(job.state, State::Ready | State::Delayed) && !has_begun;
+            let is_waiting = matches!(job.state, State::Ready | State::Delayed);
+            let is_letter = (is_waiting && !has_begun)
+                || (holds_letters && (is_waiting || job.state == State::Dead));
             let is_retrying = job.state == State::Delayed && has_begun;
             if let Some(origin) = job.origin_queue.filter(|_| to_origin && is_letter) {
-                let exists = self.queues.get(&origin).ok_or(Code::NotFound);
-                if let Err(code) = exists.and_then(|_| self.check_room(origin, &[&job.new])) {
+                if !self.queues.contains_key(&origin) {
+                    continue;
+                }
+                if let Err(code) = self.check_room(origin, &[&job.new]) {
                     return if count == 0 { Err(code) } else { Ok(count) };
                 }
                 self.move_job(*id, origin, self.now, copy);

@@ -14,6 +14,7 @@ impl Pair {
                 let got = self.count(Command::EvictAged {
                     queue: queue_name(queue),
                     max: 1,
+                    with_files: false,
                 });
                 agree(got, Ok(self.model.evict_aged(queue)));
             }
