@@ -90,18 +90,18 @@ async fn a_list_shows_and_searches_payloads_and_inputs() {
     shows(&all[0], &["/ui/queues/a-1/cancel"]);
     assert!(!all[0].contains("<b>") && !all[0].contains("needle"));
     for (search, at, is_exact) in [
-        ("+aDA%40", 0, false),
+        ("+aDA%40", 0, true),
         ("%3Cb%3E", 0, true),
         ("2026/DAY", 1, false),
         ("film", 2, false),
         ("needle", 4, true),
-        ("M%C3%9CL", 5, false),
+        ("M%C3%9CL", 5, true),
     ] {
         let path = format!("/ui/queues/a-1/jobs?search={search}");
         let found = [api.get("a-operator", &path).await.text];
         assert_eq!(listed(&found), [listed(&all)[at]], "{search}");
         shows(&found[0], &["found 1 job in any state", "reached the end"]);
-        // An action for all matches selects only the exact ones.
+        // An action for all matches selects only those in payloads.
         assert_eq!(found[0].contains("/cancel"), is_exact, "{search}");
         assert_eq!(found[0].contains("äneedle"), search == "needle");
         assert!(!found[0].contains("<b>"));
