@@ -124,7 +124,7 @@ test-standby: test-build-all
 
 test-outage: test-build-all
 	$(call NEEDS,python3)
-	tests/upgrade/outage.py $(BIN)/quorate --jobs 60000 --memory 192
+	tests/upgrade/outage.py $(BIN)/quorate --jobs 60000 --memory 256
 
 test-standby-long: test-build-all
 	$(call NEEDS,python3)
