@@ -2,7 +2,7 @@
 
 use super::{Home, column};
 use crate::nodes::Nodes;
-use crate::support::{Dev, expect_exit, free_address, until};
+use crate::support::{Dev, TIMEOUT, expect_exit, free_address, poll, until};
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::process::Command;
@@ -152,8 +152,10 @@ fn a_copy_is_a_second_cluster_and_a_learner_is_not() {
     let expected = json!([["duplicate_cluster_id", subject, ["a", "copy"]]]);
     assert_eq!(across(&home.json(1, "doctor --all-contexts")), expected);
     drop(learner);
-    assert!(
-        home.ends(1, "cluster status --all-contexts", "degraded")
-            .contains("down\n")
-    );
+    // A node reuses the last responses of its peers for a moment, so the first table can still show the learner as ready.
+    poll(TIMEOUT, || {
+        let table = home.ends(1, "cluster status --all-contexts", "standby: ");
+        let shows_loss = table.contains("degraded") && table.contains("down\n");
+        shows_loss.then_some(()).ok_or(table)
+    });
 }
