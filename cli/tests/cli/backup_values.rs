@@ -26,10 +26,11 @@ pub(crate) fn enqueue(nodes: &Nodes, queue: &str, payload: &str) -> String {
     enqueued["jobs"][0]["id"].as_str().unwrap().to_owned()
 }
 
+/// Returns the next lease, or null. A response is empty before the end of its wait if the leader has withheld its lease.
 pub(crate) fn lease(nodes: &Nodes, queue: &str) -> Value {
     let request = format!("POST /v1/queues/{queue}/leases");
     let body = json!({"worker": "w", "wait_ms": 30_000});
-    call(nodes, 1, &request, &body)["leases"][0].take()
+    call(nodes, 1, &request, &body)["leases"][0].clone()
 }
 
 pub(crate) fn payload(number: usize) -> String {
