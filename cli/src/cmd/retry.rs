@@ -68,10 +68,10 @@ impl RetryOptions {
         };
         // Outside a dead-letter queue, only waiting jobs return, and only if their state is given.
         let has_returned = jobs > 0 && self.filter.state.is_some_and(State::is_waiting);
-        let stays = !has_returned
-            && source
-                .as_ref()
-                .is_some_and(|source| !source.is_dead_letter_queue);
+        let is_ordinary_queue = source
+            .as_ref()
+            .is_some_and(|source| !source.is_dead_letter_queue);
+        let stays = is_ordinary_queue && !has_returned;
         output.print(&AffectedJobs::new(jobs, self.action(stays)))?;
         if stays {
             output.notice(format!(
@@ -107,16 +107,11 @@ impl RetryOptions {
     /// Returns the effect on the jobs. `stays` says that none can return to an origin.
     fn action(&self, stays: bool) -> String {
         let moved = if self.dry_run { "would move" } else { "moved" };
-        match self
-            .to
-            .as_ref()
-            .or(self.filter.origin.as_ref())
-            .filter(|_| !stays)
-        {
-            Some(to) => format!("{moved} to {to}"),
+        match self.to.as_ref().or(self.filter.origin.as_ref()) {
+            Some(to) if !stays => format!("{moved} to {to}"),
             None if self.to_origin && !stays => format!("{moved} back to the original queues"),
-            None if self.dry_run => "would run again".to_owned(),
-            None => "will run again".to_owned(),
+            _ if self.dry_run => "would run again".to_owned(),
+            _ => "will run again".to_owned(),
         }
     }
 

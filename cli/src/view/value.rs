@@ -37,7 +37,8 @@ pub(super) fn unescaped(bytes: &[u8]) -> String {
     plain + rest
 }
 
-/// Returns the printable character of the escape or the surrogate pair with which `text` begins, and the length of that.
+/// Decodes the escape or the surrogate pair with which `text` begins. Returns its character, if that is printable, and the length of
+/// the escape in bytes.
 fn decoded_escape(text: &str) -> Option<(String, usize)> {
     let unit = |start: usize| {
         u16::from_str_radix(text.get(start..start + 6)?.strip_prefix("\\u")?, 16).ok()
