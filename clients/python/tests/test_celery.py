@@ -137,7 +137,9 @@ class WorkerTest(CeleryTest):
         (self.dir / "go").touch()
         count = next(numbers)
         until(lambda: self.counts() == {"completed": count + 1})
+        self.assertNotIn("Connection to broker lost", worker.output)
+        # A job is completed before its task starts, so only the end of the worker shows that all tasks have run.
+        self.stop(worker)
         # A task whose lease was lost with a response is marked as delivered again.
         runs = [run if "long" in run else run.removesuffix(" again") for run in self.runs()]
         self.assertCountEqual(runs, ["long", *map(str, range(count))])
-        self.assertNotIn("Connection to broker lost", worker.output)
