@@ -4,9 +4,9 @@
 //! Each log entry does a limited amount of this work, which is counted in *steps*. A step handles one row. A *sweep* is work on
 //! all jobs of a queue, batch or run, such as a purge, that is spread over many log entries.
 
-use super::limit::BucketKey;
-use super::rows::QueueId;
-use super::store::{Ctx, QueueStateMachine, Sweep};
+use super::queues::limit::BucketKey;
+use super::state::rows::QueueId;
+use super::state::store::{Ctx, QueueStateMachine, Sweep};
 use super::types::{JobId, LeaseId, RunId, State};
 use quorate_core::types::LogTime;
 use std::sync::Arc;

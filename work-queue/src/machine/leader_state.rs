@@ -15,12 +15,12 @@
 //! A new leader does not know which numbers the previous one has seen, and takes a delayed heartbeat for a new one. A worker must
 //! therefore never use a lease if two heartbeats that omit it may still arrive.
 
-use super::damage::Copies;
-use super::execution::Grant;
 use super::planted::{self, Bug};
-use super::rows::Job;
-use super::store::QueueStateMachine;
-use super::temporary::QueueTimers;
+use super::queues::temporary::QueueTimers;
+use super::state::damage::Copies;
+use super::state::execution::Grant;
+use super::state::rows::Job;
+use super::state::store::QueueStateMachine;
 use super::types::{
     AttemptOutcome, Command, Event, ExpireCause, LeaseId, Progress, Renewal, Renewed, Reply,
     RevokeCause, SESSION_IDLE_MS, SessionId,

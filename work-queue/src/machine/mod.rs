@@ -1,8 +1,8 @@
 //! The replicated queue, without I/O.
 //!
 //! [`QueueStateMachine`] is the queue as a function of the log. [`QueueLeaderState`] is the state that only its leader has.
-//! `store` contains the tables and the functions through which jobs change, `rows` the rows of the tables, and `index` the data
-//! that is derived from the jobs of a queue. The other modules execute the commands, answer queries and write snapshots.
+//! `state` contains the tables and the functions through which jobs change. `jobs`, `queues`, `workers` and `pipelines` execute
+//! the commands, and `advance` applies the passage of time. `queries` answers queries, and `space` frees memory and files.
 //!
 //! These invariants are asserted in release builds too:
 //!
@@ -16,92 +16,38 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod advance;
-mod aged;
-mod backoff;
-mod batch;
-mod blobs;
-mod broadcast;
-mod cache;
-pub(crate) mod calendar;
-mod cancel;
-mod cause;
-mod check;
-mod clean;
-mod control;
-mod damage;
-mod dead_letters;
-mod death;
-mod dedupe;
-mod dependency;
 mod earlier_levels;
-mod enqueue;
-mod evict;
-mod execution;
-mod handover;
-mod history;
-mod index;
-mod intermediate;
-mod isolation;
-mod item;
-mod join;
-mod keys;
-mod lanes;
+mod jobs;
 mod leader_state;
-mod lease;
-mod limit;
-mod memory;
-mod migration;
 #[cfg(feature = "next-level")]
 mod next_level;
-mod order;
-mod outcome;
-mod pipeline;
+mod pipelines;
 pub mod planted;
-mod quarantine;
-mod query;
-mod quota;
-mod readiness;
-mod redrive;
-mod requester;
-mod restore;
-mod resume;
-mod retry;
-mod retry_policy;
-mod rows;
-mod run;
-mod run_view;
-mod schedule;
-mod search;
-mod session;
-mod settle;
-mod shorten;
-mod snapshot;
-mod speculation;
-mod stage;
-mod statistics;
-mod store;
-mod temporary;
+mod queries;
+mod queues;
+mod space;
+mod state;
 #[cfg(test)]
 mod tests;
-mod timeout;
 pub mod types;
-mod values;
-mod waiting;
-mod worker;
+mod workers;
 
-pub(crate) use blobs::Folder;
-pub(crate) use death::STALLED;
+pub(crate) use jobs::calendar;
+pub(crate) use jobs::death::STALLED;
+pub use leader_state::QueueLeaderState;
+pub use queries::statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
+#[cfg(feature = "server")]
+pub(crate) use queries::waiting::{IS_QUARANTINED, NO_PROVIDER};
+pub(crate) use space::blobs::Folder;
 #[cfg(feature = "next-level")]
 #[doc(hidden)]
-pub use evict::simulate_eviction_age;
-pub use leader_state::QueueLeaderState;
-pub use statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
-pub use store::QueueStateMachine;
+pub use space::evict::simulate_eviction_age;
+pub use state::store::QueueStateMachine;
 pub use types::*;
-#[cfg(feature = "server")]
-pub(crate) use waiting::{IS_QUARANTINED, NO_PROVIDER};
 
 use crate::methods::methods;
+use jobs::schedule;
+use queries::readiness;
 use quorate_core::codec::CodecError;
 use quorate_core::error::Error;
 use quorate_core::machine::{ApplyContext, Growth, StateMachine, WaitKey};
@@ -109,7 +55,9 @@ use quorate_core::pressure::{Pressure, Shortage};
 use quorate_core::types::{LogTime, Name};
 use quorate_core::value::slice::Mode;
 use quorate_core::value::{Field, Lack, Ranges, Slice, Values};
-use rows::{QUEUE_MEMORY, SESSION_MEMORY};
+use state::rows::{QUEUE_MEMORY, SESSION_MEMORY};
+use state::{damage, values};
+use workers::{isolation, requester};
 
 impl StateMachine for QueueStateMachine {
     type Command = Command;

@@ -1,4 +1,4 @@
-//! The collector, which deletes the unused files of a cluster. `machine/blobs.rs` makes the decisions, and explains why they are safe.
+//! The collector, which deletes the unused files of a cluster. `machine/space/blobs.rs` makes the decisions, and explains why they are safe.
 
 use super::Queue;
 use super::large::store_error;

@@ -360,7 +360,7 @@ proptest! {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn each_planted_bug_of_the_cleanup_is_found() {
-    for bug in crate::machine::blobs::Bug::ALL {
+    for bug in crate::machine::space::blobs::Bug::ALL {
         super::seeds::assert_detected(bug, &steps(), |steps: Vec<(u8, u16)>| check(&steps));
     }
 }

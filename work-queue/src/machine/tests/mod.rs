@@ -216,7 +216,10 @@ impl Rig {
     }
 }
 
-pub(super) fn from_slices(slices: &[Vec<u8>], capacity: store::Capacity) -> QueueStateMachine {
+pub(super) fn from_slices(
+    slices: &[Vec<u8>],
+    capacity: state::store::Capacity,
+) -> QueueStateMachine {
     let mut machine = QueueStateMachine::new();
     machine.capacity = capacity;
     for slice in slices {

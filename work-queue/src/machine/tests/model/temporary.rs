@@ -223,7 +223,7 @@ proptest! {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn each_planted_bug_of_temporary_queues_is_found() {
-    for bug in crate::machine::temporary::Bug::ALL {
+    for bug in crate::machine::queues::temporary::Bug::ALL {
         seeds::assert_detected(bug, &case(), check);
     }
 }

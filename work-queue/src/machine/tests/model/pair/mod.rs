@@ -33,7 +33,7 @@ pub(super) struct Pair {
 /// Returns the ID that the machine has given a job in its new queue.
 fn copy(rig: &Rig) -> impl Fn(JobId) -> JobId + '_ {
     |id| {
-        let is_copy = |job: &rows::Job| {
+        let is_copy = |job: &state::rows::Job| {
             job.links()
                 .and_then(|links| links.origin.as_ref())
                 .is_some_and(|origin| origin.job == id)
