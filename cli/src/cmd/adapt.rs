@@ -8,7 +8,9 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::AdaptFlags;
 use quorate_core::runtime::{Pattern, Settings, Shutdown, telemetry};
 
-/// Run an adapter: serve the status of a running application as Prometheus metrics and as a health check
+/// Turn an application's status into metrics and a health check
+///
+/// The application is already running. The metrics are in the format of Prometheus.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   quorate adapt --adapters-file adapters.toml

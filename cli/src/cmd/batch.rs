@@ -13,8 +13,11 @@ use quorate_core::runtime::settings::ClientFlags;
 use quorate_work_queue::machine::{BatchId, OnDead, limits};
 use quorate_work_queue::{Batch as Handle, Queue};
 
-/// Show batches, create, seal, cancel and watch them
+/// Manage batches: groups of jobs that are tracked together
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate batch list
+  quorate batch watch b10000000000000003")]
 pub(crate) struct Batch {
     #[command(subcommand)]
     command: Command,

@@ -9,8 +9,13 @@ use crate::view::Cleanup;
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_core::error::Error;
 
-/// Show the usage of the blob store, set its quota, and delete unused files
+/// Show, limit and free the space that the files of jobs use
+///
+/// These files are in the blob store, which is a directory or a bucket.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate blobs usage
+  quorate blobs gc --dry-run")]
 pub(crate) struct Blobs {
     #[command(subcommand)]
     command: Command,

@@ -25,8 +25,11 @@ use quorate_proto::cluster::{GetResponse, Member};
 use std::io::Write as _;
 use std::time::Duration;
 
-/// Show and change the members of a cluster, complete an upgrade, take and restore backups, create certificates
+/// Show and change the nodes; back up, restore and upgrade
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate cluster status
+  quorate cluster snapshot --to queue.backup")]
 pub(crate) struct Cluster {
     #[command(subcommand)]
     command: Command,
@@ -45,9 +48,10 @@ enum Command {
     UnsafeRecover(UnsafeRecover),
 }
 
-/// Show each node with its role, version and log, or the reason why it cannot be used; exits 69 unless the cluster has a
-/// leader and a ready server, 78 if the token is missing or rejected, or 1 if the servers belong to different clusters or
-/// the voters differ from the replicas of their StatefulSet
+/// Show each node with its role, version and log, or the reason why it cannot be used
+///
+/// It exits 69 unless the cluster has a leader and a ready server, 78 if the token is missing or rejected, or 1 if the
+/// servers belong to different clusters or the voters differ from the replicas of their StatefulSet.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   quorate cluster status --servers http://10.0.0.1:7072,http://10.0.0.2:7072,http://10.0.0.3:7072

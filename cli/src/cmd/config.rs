@@ -15,8 +15,11 @@ use quorate_core::runtime::{Pattern, Settings};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
-/// Show the current settings and roles, or document all settings
+/// Show the settings and access roles; explain each setting
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate config show --origin
+  quorate config docs")]
 pub(crate) struct Config {
     #[command(subcommand)]
     command: Command,

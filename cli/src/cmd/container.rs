@@ -27,7 +27,11 @@ impl Pattern {
     }
 }
 
-/// Run a server: a replica of a pattern, or a root of scatter/gather, with its API
+/// Start a server for queues, elections or scatter/gather
+///
+/// A server of the work queue or of leader election is one node of a cluster, which usually has three. A server of
+/// scatter/gather is a root, which sends each request to all shards. Name the pattern, as in `quorate serve work-queue
+/// --help`, to see only its options.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples, one node, the first node of three, and a root:
   quorate serve work-queue --data-dir /var/lib/quorate
@@ -46,7 +50,10 @@ pub(crate) struct Serve {
     flags: ServeFlags,
 }
 
-/// Run a sidecar: the API of a pattern on this host, connected to a cluster, or a gate in front of a leaf
+/// Serve the API on localhost, next to your application
+///
+/// A sidecar connects to a cluster. For scatter/gather, it is a gate that limits the load of a leaf. Name the pattern, as in
+/// `quorate sidecar work-queue --help`, to see only its options.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quorate sidecar work-queue --servers http://queue-0.queue:7072,http://queue-1.queue:7072

@@ -14,14 +14,15 @@ use quorate_core::runtime::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Run all patterns in one process on this host, in memory, for development
+/// Start a server on this host for trying things, in memory
 ///
-/// These are the work queue at --listen, leader election, and a root of scatter/gather. With --data-dir they keep their
-/// data in subdirectories. Listeners without authentication cause warnings instead of errors, so do not use this
+/// One process serves the work queue at --listen, leader election, and a root of scatter/gather. With --data-dir they keep
+/// their data in subdirectories. Listeners without authentication cause warnings instead of errors, so do not use this
 /// command where others can reach it.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:
-  quorate dev")]
+#[command(after_help = "Examples:
+  quorate dev
+  quorate dev --data-dir data --blobs file:///tmp/blobs")]
 pub(crate) struct Dev {
     /// Address of the leader election API; 127.0.0.1:7071, or any free port if --listen is given
     #[arg(long, value_name = "HOST:PORT")]

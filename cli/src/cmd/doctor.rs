@@ -36,7 +36,9 @@ const HERE: &str = "this host";
 
 const STORE_REMEDY: &str = "start the store, or correct `QUORATE_STORE` and its credentials";
 
-/// Find the problems of a node, a cluster or a client, and show how to fix them; exits 1 if there are any besides dead jobs
+/// Find the problems of a host or a cluster, and their fixes
+///
+/// It examines a node, a cluster or a client, and exits 1 if there is any problem besides dead jobs.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples, for a client and its cluster, and for a node on its own host:

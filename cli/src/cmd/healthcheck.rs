@@ -7,7 +7,9 @@ use quorate_core::runtime::settings::ServeFlags;
 use quorate_core::runtime::{Pattern, Settings, healthcheck};
 use std::time::Duration;
 
-/// Check whether the container on this host is ready; exits 0 or 69
+/// Check whether the server on this host is ready
+///
+/// It exits 0 if the check passes, and 69 otherwise.
 #[derive(Debug, Args)]
 #[command(after_help = "Example, in a Dockerfile:
   HEALTHCHECK CMD [\"quorate\", \"healthcheck\"]")]

@@ -12,8 +12,11 @@ use clap::{Args, Subcommand};
 use quorate_core::text::on_one_line;
 use quorate_work_queue::machine::{JobId, Position};
 
-/// List jobs, show, cancel, retry, skip and watch them
+/// List, show, cancel and retry jobs; fetch their results
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate jobs list transcode --state dead
+  quorate jobs get j10000000000000007")]
 pub(crate) struct Jobs {
     #[command(subcommand)]
     command: Command,

@@ -21,8 +21,14 @@ use quorate_work_queue::agent::{self, Images, JobExecutor, OwnImage};
 use quorate_work_queue::{Error, Name, Run, RunId, Stage};
 use std::path::{Path, PathBuf};
 
-/// Define pipelines, run their stages, and start and watch their runs
+/// Run a pipeline over files, on this host or on a cluster
+///
+/// A pipeline is a file in TOML or YAML with stages, each of which runs a command for every item. With --local, it needs no
+/// server. On a cluster, `quorate pipeline work` runs the commands.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate pipeline show words.toml
+  quorate pipeline run words.toml books/*.txt --local --to out")]
 pub(crate) struct Pipeline {
     #[command(subcommand)]
     command: Command,
@@ -51,7 +57,7 @@ In edition 2, also these:
   WORK_FILES_DIR          the declared files
 A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_code.")]
     Work(Box<Work>),
-    /// Start a run, or continue the one that the same command has started
+    /// Run a pipeline, or continue the run that the same command has started
     #[command(after_help = "Examples:
   quorate pipeline run words.toml books/*.txt --local --to out
   quorate pipeline run words.toml books/*.txt --watch

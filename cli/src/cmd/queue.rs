@@ -21,8 +21,12 @@ use std::time::Duration;
 /// Maximum time to find out whether a queue exists.
 const QUEUE_CHECK_MAX: Duration = Duration::from_secs(1);
 
-/// Show and configure queues, find why jobs fail, retry and cancel them, pause, drain, move, follow events
+/// Show, configure and pause queues; retry their failed jobs
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate queue list
+  quorate queue causes transcode
+  quorate queue set transcode --max-attempts 3")]
 pub(crate) struct Queue {
     #[command(subcommand)]
     command: Command,

@@ -40,7 +40,10 @@ const ADAPTER_SETTINGS: &[&str] = &[
     "shutdown_grace_ms",
 ];
 
-/// Run an application together with its sidecar or its adapters: they start and stop in order, and exit with the application's code
+/// Start your application together with its sidecar or adapters
+///
+/// They start and stop in order, and this command exits with the code of the application. To run a pipeline, use `quorate
+/// pipeline run`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quorate run work-queue --servers http://queue-1:7072,http://queue-2:7072 -- \\

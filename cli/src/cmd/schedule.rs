@@ -13,8 +13,11 @@ use quorate_core::types::Name;
 use quorate_work_queue::{JobRules, Missed, NewJob, Overlap, Schedule};
 use std::sync::Arc;
 
-/// Enqueue jobs at the ticks of a cron expression
+/// Add jobs at fixed times, like cron
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate schedule set report --cron @daily --queue mail
+  quorate schedule list")]
 pub(crate) struct Schedules {
     #[command(subcommand)]
     command: Command,

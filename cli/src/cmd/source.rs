@@ -12,7 +12,7 @@ use quorate_core::runtime::telemetry;
 use quorate_core::types::Name;
 use std::time::Duration;
 
-/// Poll an application for its items, and enqueue each of them once
+/// Poll an application for items, and add one job for each
 #[derive(Debug, Args)]
 #[command(
     after_help = r#"Example:

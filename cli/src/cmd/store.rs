@@ -14,8 +14,11 @@ use quorate_store_postgres::{PostgresLog, Schemas};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Print the SQL of the tables in PostgreSQL, or declare whether a database is a copy
+/// Print the SQL for PostgreSQL; mark a database as a copy
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate store schema work-queue > migration.sql
+  quorate store declare copy --store postgres://USER@HOST/staging")]
 pub(crate) struct Store {
     #[command(subcommand)]
     command: Command,

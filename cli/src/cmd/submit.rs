@@ -33,7 +33,7 @@ use tokio::time::Instant;
 /// The maximum time to wait for workers to make room in a full queue.
 const FULL_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Enqueue jobs from arguments, from files, or from stdin
+/// Add jobs to a queue, from arguments, files or stdin
 #[derive(Debug, Args)]
 #[command(override_usage = "quorate submit <QUEUE> [OPTIONS] [PAYLOAD]...")]
 #[command(after_help = "Examples:

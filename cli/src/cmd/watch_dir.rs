@@ -18,7 +18,9 @@ use quorate_core::runtime::{Settings, Shutdown, telemetry};
 use quorate_work_queue::{Blobs, Kind, Queue};
 use std::time::Duration;
 
-/// Watch a directory or a prefix of a bucket, and start a run of a pipeline for each file that no longer changes
+/// Run a pipeline for each new file in a directory or bucket
+///
+/// A run starts when its file no longer changes.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:

@@ -22,7 +22,9 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of runs of a pipeline to describe.
 const RUNS_MAX: usize = 10;
 
-/// Explain why nothing is happening: for all queues and schedules, or for one queue, job, batch, pipeline or run
+/// Explain why a job, a queue or a pipeline makes no progress
+///
+/// Without a subject, it examines all queues and schedules.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quorate why

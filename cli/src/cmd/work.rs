@@ -78,7 +78,9 @@ A result that is not JSON is in result_base64."
     };
 }
 
-/// Run a worker: execute a command, or call a local HTTP endpoint, for each job in a queue
+/// Be a worker: run a command for each job of a queue
+///
+/// With --http, the worker calls an endpoint on this host instead. `quorate workers` shows the workers that are connected.
 #[derive(Debug, Args)]
 #[command(
     after_help = concat!(examples!(), "\n\n`quorate work --help` describes the files, variables and exit codes of the command."),

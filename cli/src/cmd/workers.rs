@@ -8,8 +8,13 @@ use clap::{Args, Subcommand};
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
 
-/// List workers, show, quarantine and release them
+/// List the connected workers; keep jobs away from a faulty one
+///
+/// `quorate work` starts a worker.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate workers list
+  quorate workers quarantine transcode gpu-3")]
 pub(crate) struct Workers {
     #[command(subcommand)]
     command: Command,

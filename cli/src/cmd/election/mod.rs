@@ -13,8 +13,11 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings, telemetry};
 
-/// Show who leads, transfer leadership, run a command only while leading
+/// Run a command on one host at a time; show who leads
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate election exec planner -- ./planner
+  quorate election get planner")]
 pub(crate) struct Election {
     #[command(subcommand)]
     command: Command,

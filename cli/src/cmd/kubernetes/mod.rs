@@ -13,8 +13,13 @@ use quorate_core::output::Destination;
 use std::fmt::Display;
 use std::path::PathBuf;
 
-/// The commands that the Helm chart runs in its pods, with their service accounts
+/// Do the steps that the Helm chart runs in its pods
+///
+/// These commands use the service account of their pod.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate kubernetes secrets quorate-work-queue --nodes 3
+  quorate kubernetes install /opt/quorate")]
 pub(crate) struct Kubernetes {
     #[command(subcommand)]
     command: Command,

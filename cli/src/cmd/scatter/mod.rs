@@ -19,8 +19,11 @@ use serde::Serialize;
 use serde_json::Value;
 use std::io::{IsTerminal as _, Read as _};
 
-/// Send a request to all shards of a fan-out
+/// Send a request to all shards, and merge their responses
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quorate scatter query search '{\"q\":\"raft\"}'
+  quorate scatter explain search '{\"q\":\"raft\"}'")]
 pub(crate) struct Scatter {
     #[command(subcommand)]
     command: Command,
