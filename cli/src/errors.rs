@@ -2,7 +2,7 @@
 //!
 //! The exit codes are the same as those of the servers and sidecars.
 
-use quorate_core::error::{Code, Error, Kind};
+use quorate_core::error::{Code, Error, Hint, Kind, Reason};
 use quorate_core::runtime;
 pub(crate) use quorate_core::runtime::Exit;
 use quorate_work_queue::BlobError;
@@ -16,6 +16,10 @@ pub(crate) struct Failure {
     pub(crate) exit: Exit,
     /// The reason and the remedy. Empty if the command has printed them already.
     pub(crate) message: String,
+    /// The cause, if code must react to it.
+    pub(crate) reason: Option<Reason>,
+    /// The advice, which is printed after the message.
+    pub(crate) hints: Vec<Hint>,
 }
 
 /// The result of a command.
@@ -27,7 +31,15 @@ impl Failure {
         Self {
             exit,
             message: message.to_string(),
+            reason: None,
+            hints: Vec::new(),
         }
+    }
+
+    /// Adds a hint.
+    pub(crate) fn with_hint(mut self, hint: Hint) -> Self {
+        self.hints.push(hint);
+        self
     }
 
     /// Creates a failure for a wrong command line.
@@ -71,7 +83,8 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        f.write_str(&self.message)?;
+        self.hints.iter().try_for_each(|hint| write!(f, "; {hint}"))
     }
 }
 
@@ -123,10 +136,10 @@ impl From<BlobError> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self::new(
-            exit_of(&error),
-            format!("{}{}", error.detail, advice(error.code)),
-        )
+        let message = format!("{}{}", error.message(), advice(error.code));
+        let mut failure = Self::new(exit_of(&error), message);
+        failure.reason = error.reason();
+        error.hints().iter().cloned().fold(failure, Self::with_hint)
     }
 }
 

@@ -66,7 +66,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {
-                let mut message = tunnel::shown(&failure.message);
+                let mut message = tunnel::shown(&failure.to_string());
                 message.extend(pipeline::watch::release::advice(&failure.message));
                 let message = text::printable(&contexts::advice::for_command(&message));
                 Destination::Stderr.line(format_args!("quorate: {message}"));

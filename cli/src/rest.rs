@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method};
-use quorate_core::error::{Code, Error};
+use quorate_core::error::{Code, Error, ProblemBody};
 use quorate_core::runtime::Settings;
 use quorate_core::token::BearerToken;
 use quorate_scatter_gather::pool::{Call, Host, Hosts, LeafUrl, Protocol, Reply};
@@ -123,11 +123,11 @@ pub(crate) async fn get(settings: &Settings, server: &str, path: &str) -> Outcom
 
 /// Returns the error in a response that contains no result.
 pub(crate) fn problem(reply: &Reply) -> Error {
-    let problem: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
-    let (Some(code), Some(detail)) = (problem["code"].as_str(), problem["detail"].as_str()) else {
-        let detail = format!("unexpected response of the server: {}", reply.status);
-        return Error::new(Code::OutcomeUnknown, detail);
-    };
-    let outcome = problem["outcome"].as_str().unwrap_or_default();
-    Error::received(code, outcome, detail.to_owned(), None)
+    match serde_json::from_slice::<ProblemBody>(&reply.body) {
+        Ok(body) => body.into(),
+        Err(_) => {
+            let detail = format!("unexpected response of the server: {}", reply.status);
+            Error::new(Code::OutcomeUnknown, detail)
+        }
+    }
 }

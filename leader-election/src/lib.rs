@@ -41,7 +41,7 @@ pub use machine::{
 };
 #[cfg(feature = "client")]
 pub use quorate_core::client::{BearerToken, Config as ClientConfig};
-pub use quorate_core::error::{Code, Error, Kind};
+pub use quorate_core::error::{Code, Error, Hint, Kind, Reason};
 #[cfg(feature = "node")]
 pub use quorate_core::node::{Config as NodeConfig, StartError};
 #[cfg(any(feature = "client", feature = "node"))]

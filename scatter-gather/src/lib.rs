@@ -56,7 +56,7 @@ pub mod report {
     };
 }
 
-pub use quorate_core::error::{Code, Error, Kind};
+pub use quorate_core::error::{Code, Error, Hint, Kind, Reason};
 #[cfg(feature = "tls")]
 pub use quorate_core::tls::CertFiles;
 pub use quorate_core::trace::{enable_spans, with_traceparent};

@@ -104,7 +104,7 @@ pub use worker::{
 pub use bytes::Bytes;
 #[cfg(feature = "client")]
 pub use quorate_core::client::{BearerToken, Config as ClientConfig};
-pub use quorate_core::error::{Code, Error, Kind};
+pub use quorate_core::error::{Code, Error, Hint, Kind, Reason};
 #[cfg(feature = "node")]
 pub use quorate_core::node::{Config as NodeConfig, StartError, Store};
 #[cfg(any(feature = "client", feature = "node"))]

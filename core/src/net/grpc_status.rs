@@ -1,7 +1,8 @@
 //! Converts [`Error`] to a gRPC status and back, for servers and clients.
 //!
 //! A status contains the code as `ErrorInfo.reason` (google.rpc, domain `quorate`), the [`Kind`](crate::error::Kind) as `outcome`
-//! in `ErrorInfo.metadata`, and the delay before a retry as `RetryInfo`. A status without `ErrorInfo` comes from a proxy, a lost
+//! in `ErrorInfo.metadata`, and the delay before a retry as `RetryInfo`. The metadata also has the `reason` and the `hints`, if
+//! the error has any. A status without `ErrorInfo` comes from a proxy, a lost
 //! connection or another kind of server. Such a status counts as a rejection only if its code is one that servers return before
 //! they execute a request. All other codes become `outcome_unknown`.
 
@@ -15,12 +16,24 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 const DOMAIN: &str = "quorate";
 /// The key in `ErrorInfo.metadata` whose value is `rejected`, `not_done` or `unknown`.
 const OUTCOME: &str = "outcome";
+/// The key in `ErrorInfo.metadata` whose value is the name of the [`Reason`](crate::error::Reason).
+const REASON: &str = "reason";
+/// The key in `ErrorInfo.metadata` whose value is the JSON array of the hints, as in REST.
+const HINTS: &str = "hints";
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
         let mut details = ErrorDetails::new();
         let outcome = error.outcome.as_str().to_owned();
-        let metadata = HashMap::from([(OUTCOME.to_owned(), outcome)]);
+        let mut metadata = HashMap::from([(OUTCOME.to_owned(), outcome)]);
+        if let Some(reason) = error.reason() {
+            metadata.insert(REASON.to_owned(), reason.as_str().to_owned());
+        }
+        if !error.hints().is_empty()
+            && let Ok(hints) = serde_json::to_string(error.hints())
+        {
+            metadata.insert(HINTS.to_owned(), hints);
+        }
         details.set_error_info(error.code.as_str(), DOMAIN, metadata);
         if let Some(ms) = error.retry_after_ms {
             details.set_retry_info(Some(Duration::from_millis(ms)));
@@ -41,7 +54,14 @@ impl Error {
             Some(info) if info.domain == DOMAIN => {
                 let outcome = info.metadata.get(OUTCOME).map_or("", String::as_str);
                 let detail = status.message().to_owned();
+                let reason = info.metadata.get(REASON).map(String::as_str);
+                // Hints that cannot be read are no loss, because the detail contains their text.
+                let hints = info
+                    .metadata
+                    .get(HINTS)
+                    .and_then(|json| serde_json::from_str(json).ok());
                 Self::received(&info.reason, outcome, detail, retry_after_ms)
+                    .with_received(reason, hints.unwrap_or_default())
             }
             _ => Self::new(
                 foreign(status.code()),

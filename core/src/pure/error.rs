@@ -1,6 +1,9 @@
 //! The error type of all patterns and the table of error codes. Every error has a [`Code`], which determines the HTTP status and
 //! the gRPC status, and a [`Kind`], which determines whether a retry is safe. The code usually implies the kind.
+//! An error can also have a [`Reason`] and [`Hint`]s, so that no program has to read its text.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
+pub use super::hint::{Hint, Reason};
 
 use crate::codec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -151,7 +154,9 @@ impl fmt::Display for Code {
 }
 
 /// An error that a caller can act on. `detail` states the remedy. It never contains a secret or a payload.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+///
+/// The reason and the hints are sent over REST and gRPC. Serde and `==` ignore them, because the log stores errors without them.
+#[derive(Clone, Serialize, Deserialize, thiserror::Error)]
 #[error("{code}: {detail}")]
 #[non_exhaustive]
 pub struct Error {
@@ -165,6 +170,46 @@ pub struct Error {
     pub retry_after_ms: Option<u64>,
     /// Whether the operation may have been executed.
     pub outcome: Kind,
+    /// Boxed, because most errors have none, and each `Result` has room for an error.
+    #[serde(skip)]
+    advice: Option<Box<Advice>>,
+}
+
+/// The parts of an [`Error`] that are not stored.
+#[derive(Clone, Debug, Default)]
+struct Advice {
+    reason: Option<Reason>,
+    hints: Vec<Hint>,
+    /// The context of the cluster that has reported the error, if the operation uses several clusters.
+    context: Option<String>,
+}
+
+/// What precedes each hint in `detail`.
+const HINT_SEPARATOR: &str = "; ";
+
+/// The limit on the hints that are accepted from a server. No error needs nearly as many.
+const HINTS_MAX: usize = 8;
+
+impl PartialEq for Error {
+    fn eq(&self, other: &Self) -> bool {
+        self.code == other.code
+            && self.detail == other.detail
+            && self.retry_after_ms == other.retry_after_ms
+            && self.outcome == other.outcome
+    }
+}
+
+impl Eq for Error {}
+
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Error")
+            .field("code", &self.code)
+            .field("detail", &self.detail)
+            .field("retry_after_ms", &self.retry_after_ms)
+            .field("outcome", &self.outcome)
+            .finish()
+    }
 }
 
 impl Error {
@@ -175,6 +220,7 @@ impl Error {
             detail: detail.into(),
             retry_after_ms: None,
             outcome: code.kind(),
+            advice: None,
         }
     }
 
@@ -203,7 +249,68 @@ impl Error {
             detail,
             retry_after_ms,
             outcome,
+            advice: None,
         }
+    }
+
+    /// Adds the reason and the hints that a server sent. Its `detail` contains the hints already.
+    pub(crate) fn with_received(mut self, reason: Option<&str>, mut hints: Vec<Hint>) -> Self {
+        let reason = reason.and_then(Reason::parse);
+        if reason.is_some() || !hints.is_empty() {
+            hints.truncate(HINTS_MAX);
+            let advice = self.advice.get_or_insert_default();
+            advice.reason = reason;
+            advice.hints = hints;
+        }
+        self
+    }
+
+    /// Returns the cause of the error, if it has one that is more precise than the code. Servers before 0.1.3 send none.
+    pub fn reason(&self) -> Option<Reason> {
+        self.advice.as_ref()?.reason
+    }
+
+    /// Returns the advice that is available as data. `detail` contains the same advice as text.
+    pub fn hints(&self) -> &[Hint] {
+        self.advice.as_ref().map_or(&[], |advice| &advice.hints)
+    }
+
+    /// Returns `detail` without the hints, for a program that shows them separately.
+    pub fn message(&self) -> String {
+        let mut message = self.detail.clone();
+        for hint in self.hints() {
+            message = message.replacen(&format!("{HINT_SEPARATOR}{hint}"), "", 1);
+        }
+        message
+    }
+
+    /// Sets the reason.
+    #[must_use]
+    pub fn with_reason(mut self, reason: Reason) -> Self {
+        self.advice.get_or_insert_default().reason = Some(reason);
+        self
+    }
+
+    /// Adds a hint, and appends its text to `detail`.
+    #[must_use]
+    pub fn with_hint(mut self, hint: Hint) -> Self {
+        self.detail = format!("{}{HINT_SEPARATOR}{hint}", self.detail);
+        self.advice.get_or_insert_default().hints.push(hint);
+        self
+    }
+
+    /// Records the context of the cluster that has reported the error, in an operation that uses several clusters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_context(mut self, name: &str) -> Self {
+        self.advice.get_or_insert_default().context = Some(name.to_owned());
+        self
+    }
+
+    /// Returns the name that was passed to [`Error::in_context`].
+    #[doc(hidden)]
+    pub fn context(&self) -> Option<&str> {
+        self.advice.as_ref()?.context.as_deref()
     }
 
     /// Whether the same request can safely be retried without a key.
@@ -258,7 +365,10 @@ impl Error {
             "the request was executed, but its result could not be read; read it with another request: {}",
             self.detail
         );
-        Self::new(Code::OutcomeUnknown, detail)
+        Self {
+            advice: self.advice,
+            ..Self::new(Code::OutcomeUnknown, detail)
+        }
     }
 
     /// Adds the time after which a retry is useful, in milliseconds.
@@ -346,6 +456,51 @@ impl From<&Error> for Problem {
     }
 }
 
+/// A [`Problem`] with the members that were added after its release. Servers send this, and clients read it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProblemBody {
+    #[serde(flatten)]
+    pub problem: Problem,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    hints: Vec<Hint>,
+}
+
+impl From<&Error> for ProblemBody {
+    fn from(error: &Error) -> Self {
+        Self {
+            problem: error.into(),
+            reason: error.reason().map(|reason| reason.as_str().to_owned()),
+            hints: error.hints().to_vec(),
+        }
+    }
+}
+
+impl From<Problem> for ProblemBody {
+    fn from(problem: Problem) -> Self {
+        Self {
+            problem,
+            reason: None,
+            hints: Vec::new(),
+        }
+    }
+}
+
+impl From<ProblemBody> for Error {
+    fn from(body: ProblemBody) -> Self {
+        let problem = body.problem;
+        Self::received(
+            &problem.code,
+            &problem.outcome,
+            problem.detail,
+            problem.retry_after_ms,
+        )
+        .with_received(body.reason.as_deref(), body.hints)
+    }
+}
+
 impl From<crate::types::NameError> for Error {
     fn from(error: crate::types::NameError) -> Self {
         Self::invalid(error.to_string())
@@ -377,6 +532,36 @@ mod tests {
         }
         let known = Error::received("over_quota", "unknown", String::new(), None);
         assert_eq!((known.code, known.retryable()), (Code::OverQuota, false));
+    }
+
+    fn advised() -> Error {
+        Error::invalid("node 4 is not a learner")
+            .with_reason(Reason::StoreSilent)
+            .with_hint(Hint::command("", ["cluster", "status"], "shows the roles"))
+    }
+
+    /// The log and old clients get the advice as text, in the encoding of an error without hints.
+    #[test]
+    fn reason_and_hints_do_not_change_the_encoding() {
+        let plain =
+            Error::invalid("node 4 is not a learner; `quorate cluster status` shows the roles");
+        assert_eq!(codec::encode(&advised()), codec::encode(&plain));
+        assert_eq!(advised().message(), "node 4 is not a learner");
+    }
+
+    #[test]
+    fn reason_and_hints_survive_rest_and_grpc() {
+        let sent = advised();
+        let json = serde_json::to_string(&ProblemBody::from(&sent)).unwrap();
+        let over_rest = Error::from(serde_json::from_str::<ProblemBody>(&json).unwrap());
+        let over_grpc = Error::from_status(&sent.clone().into());
+        for received in [over_rest, over_grpc] {
+            assert_eq!(received, sent);
+            assert_eq!(received.reason(), sent.reason());
+            assert_eq!(received.hints(), sent.hints());
+        }
+        let for_old_client: Problem = serde_json::from_str(&json).unwrap();
+        assert_eq!(for_old_client.detail, sent.detail);
     }
 
     /// After an attempt with an unknown outcome, no error reports the operation as not executed, but a rejection of

@@ -3,6 +3,7 @@
 pub mod codec;
 pub mod error;
 pub mod hash;
+mod hint;
 pub mod lease;
 pub mod machine;
 pub mod metrics;

@@ -25,6 +25,17 @@ pub fn printable(text: &str) -> String {
     lines.join("\n")
 }
 
+/// Returns a word as a POSIX shell needs it.
+#[doc(hidden)]
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 /// Replaces the line ends CRLF and CR by LF.
 #[doc(hidden)]
 pub fn with_line_feeds(text: &str) -> String {

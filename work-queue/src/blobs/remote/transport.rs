@@ -13,7 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use quorate_core::error::{Code, Error, Problem};
+use quorate_core::error::{Code, Error, ProblemBody};
 use quorate_core::lock;
 use quorate_core::tls::upstream::Connector;
 use serde::de::DeserializeOwned;
@@ -294,8 +294,8 @@ impl Reply {
     async fn problem(self) -> Error {
         let status = self.response.status();
         let is_own = self.header(&CONTENT_TYPE) == "application/problem+json";
-        if let Ok(it) = self.json::<Problem>().await {
-            return Error::received(&it.code, &it.outcome, it.detail, it.retry_after_ms);
+        if let Ok(body) = self.json::<ProblemBody>().await {
+            return body.into();
         }
         // The response is from a proxy, or the request was HEAD.
         let code = Code::ALL

@@ -45,6 +45,10 @@ pub(super) struct Problem {
     pub(super) outcome: String,
     pub(super) retryable: bool,
     pub(super) retry_after_ms: Option<u64>,
+    #[allow(dead_code, reason = "unknown members are refused")]
+    reason: Option<String>,
+    #[allow(dead_code, reason = "unknown members are refused")]
+    hints: Option<Vec<serde_json::Value>>,
 }
 
 impl Problem {
