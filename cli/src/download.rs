@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::output::Destination;
 use quorate_core::system::sync_dir;
 use quorate_core::text::printable;
-use quorate_work_queue::agent::output_paths;
+use quorate_runner::agent::output_paths;
 use quorate_work_queue::{Blob, Blobs};
 use std::fmt::Display;
 use std::io::ErrorKind;

@@ -7,7 +7,8 @@ pub(crate) use local::{DIR, WORKER, file_url};
 
 use crate::errors::{Failure, Outcome};
 use quorate_core::log::LogError;
-use quorate_work_queue::{Queue, StartError, local};
+use quorate_runner::local;
+use quorate_work_queue::{Queue, StartError};
 use std::path::{Path, PathBuf};
 
 /// Returns the absolute path of a part of the state.

@@ -32,12 +32,11 @@ const WORK_QUEUE: &[&[&str]] = &[
     &["node"],
     &["queue"],
     &["moving"],
-    &["local"],
     &["worker"],
     &["pipeline"],
     &["api"],
     &["server"],
-    &["agent"],
+    &["internal"],
     &["testing"],
     &["bin"],
 ];

@@ -32,7 +32,7 @@ const WALKED_PATH_BYTES_MAX: usize = 1_024;
 
 /// An open directory. Clones share the handle.
 #[derive(Clone, Debug)]
-pub(crate) struct Dir {
+pub struct Dir {
     handle: Arc<File>,
     access: Access,
 }
@@ -50,26 +50,26 @@ enum Access {
 
 /// An entry of a directory.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    pub(crate) name: Vec<u8>,
-    pub(crate) stat: Stat,
+pub struct Entry {
+    pub name: Vec<u8>,
+    pub stat: Stat,
 }
 
 impl Entry {
-    pub(crate) fn is(&self, kind: FileType) -> bool {
+    pub fn is(&self, kind: FileType) -> bool {
         FileType::from_raw_mode(self.stat.st_mode) == kind
     }
 }
 
 /// Returns the time of the last modification in seconds and nanoseconds, whose types differ between systems.
-pub(crate) fn modified(stat: &Stat) -> (i64, u64) {
+pub fn modified(stat: &Stat) -> (i64, u64) {
     let nanos = i128::from(stat.st_mtime_nsec).try_into().unwrap_or(0);
     (stat.st_mtime, nanos)
 }
 
 impl Dir {
     /// Opens a directory like `existing`, and creates it if it does not exist.
-    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path) -> io::Result<Self> {
         if let Some(parent) = path.parent() {
             // Commands that run as another user must be able to traverse the parents.
             DirBuilder::new()
@@ -83,7 +83,7 @@ impl Dir {
 
     /// Opens a directory whose path is trusted, so symbolic links in it are followed. New files are accessible to the group of
     /// the directory if that group can write to it.
-    pub(crate) fn existing(path: &Path) -> io::Result<Self> {
+    pub fn existing(path: &Path) -> io::Result<Self> {
         let handle = File::open(path)?;
         let is_shared = handle.metadata()?.mode() & 0o020 != 0;
         Ok(Self {
@@ -97,7 +97,7 @@ impl Dir {
     }
 
     /// Opens a directory that only this user can change, and creates it if it does not exist.
-    pub(crate) fn open_private(path: &Path) -> io::Result<Self> {
+    pub fn open_private(path: &Path) -> io::Result<Self> {
         let unsafe_for = |reason| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         let dir = Self::open(path)?;
         let user = geteuid();
@@ -114,14 +114,14 @@ impl Dir {
     }
 
     /// Makes the given user the owner of this directory, and of the files and directories that are created in it.
-    pub(crate) fn given_to(mut self, uid: Uid, gid: Gid) -> io::Result<Self> {
+    pub fn given_to(mut self, uid: Uid, gid: Gid) -> io::Result<Self> {
         self.access = Access::User(uid, gid);
         fs::fchown(&self.handle, Some(uid), Some(gid))?;
         Ok(self)
     }
 
     /// Lets other users open files in this directory if they know their names.
-    pub(crate) fn make_searchable(&self) -> io::Result<()> {
+    pub fn make_searchable(&self) -> io::Result<()> {
         let mode = Mode::from_raw_mode(fs::fstat(&self.handle)?.st_mode & 0o7777);
         Ok(fs::fchmod(&self.handle, mode | Mode::XGRP | Mode::XOTH)?)
     }
@@ -134,7 +134,7 @@ impl Dir {
     }
 
     /// Opens a directory below this one. The path may end with a slash.
-    pub(crate) fn dir(&self, path: &str) -> io::Result<Self> {
+    pub fn dir(&self, path: &str) -> io::Result<Self> {
         let mut dir = self.clone();
         for name in path.split_terminator('/') {
             dir = dir.with_handle(fs::openat(&dir.handle, name, OPEN_DIR, Mode::empty())?);
@@ -143,7 +143,7 @@ impl Dir {
     }
 
     /// Opens a directory below this one, and creates it and its parents if they do not exist.
-    pub(crate) fn create_dir(&self, path: &str) -> io::Result<Self> {
+    pub fn create_dir(&self, path: &str) -> io::Result<Self> {
         self.create_dirs(path, |_| Ok(()))
     }
 
@@ -182,7 +182,7 @@ impl Dir {
     }
 
     /// Opens a regular file below this directory for reading.
-    pub(crate) fn open_file(&self, path: &str) -> io::Result<File> {
+    pub fn open_file(&self, path: &str) -> io::Result<File> {
         let special = || {
             let reason = "it is a link or another special file, or belongs to another user";
             io::Error::new(io::ErrorKind::InvalidData, reason)
@@ -202,7 +202,7 @@ impl Dir {
     }
 
     /// Creates or empties a file below this directory, and creates its parents.
-    pub(crate) fn create_file(&self, path: &str) -> io::Result<File> {
+    pub fn create_file(&self, path: &str) -> io::Result<File> {
         let (parent, name) = self.parent(path, Self::create_dir)?;
         let open = |flags| {
             let flags = flags | OPEN_FILE | OFlags::CREATE;
@@ -242,7 +242,7 @@ impl Dir {
 
     /// Creates a temporary file that [`Replacement::finish`] renames to `path` below this directory. Creates and syncs its
     /// parents.
-    pub(crate) fn replace_file(&self, path: &str) -> io::Result<(Replacement, File)> {
+    pub fn replace_file(&self, path: &str) -> io::Result<(Replacement, File)> {
         let create = |dir: &Self, parent: &str| dir.create_dirs(parent, Self::sync);
         let (dir, name) = self.parent(path, create)?;
         let temporary = temporary_name();
@@ -257,7 +257,7 @@ impl Dir {
     }
 
     /// Returns at most `max` entries, without `.` and `..`.
-    pub(crate) fn entries(&self, max: usize) -> io::Result<Vec<Entry>> {
+    pub fn entries(&self, max: usize) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         for entry in fs::Dir::read_from(&self.handle)? {
             if entries.len() >= max {
@@ -280,7 +280,7 @@ impl Dir {
 
     /// Lists the tree below `prefix`, which is empty or ends with a slash. A subdirectory that this user may not read is an
     /// error, unless `skips_unreadable` is set.
-    pub(crate) fn walk(&self, prefix: &str, skips_unreadable: bool) -> io::Result<Walk> {
+    pub fn walk(&self, prefix: &str, skips_unreadable: bool) -> io::Result<Walk> {
         let entries = fs::Dir::read_from(&self.dir(prefix)?.handle)?;
         let open = vec![(prefix.to_owned(), entries, false)];
         Ok(Walk {
@@ -290,7 +290,7 @@ impl Dir {
     }
 
     /// Removes a file, or a directory if the path ends with a slash, and then its parents as far as they are empty.
-    pub(crate) fn remove_with_parents(&self, path: &str) -> io::Result<()> {
+    pub fn remove_with_parents(&self, path: &str) -> io::Result<()> {
         let remove = |path, flags| -> io::Result<()> {
             let (parent, name) = self.parent(path, Self::dir)?;
             Ok(fs::unlinkat(&parent.handle, name, flags)?)
@@ -307,7 +307,7 @@ impl Dir {
     }
 
     /// Removes a directory below this one. Fails unless it is empty.
-    pub(crate) fn remove_empty_dir(&self, path: &str) -> io::Result<()> {
+    pub fn remove_empty_dir(&self, path: &str) -> io::Result<()> {
         let (parent, name) = self.parent(path, Self::dir)?;
         Ok(fs::unlinkat(&parent.handle, name, AtFlags::REMOVEDIR)?)
     }
@@ -315,7 +315,7 @@ impl Dir {
     /// Removes a directory with all its content. Unless `last` is empty, it names a file that is removed after all others, such
     /// as a lock file. The tree can have any size and depth, so this does not recurse. It moves each nested directory to the top
     /// level, and empties it there.
-    pub(crate) fn remove_dir(&self, name: &str, last: &str) -> io::Result<()> {
+    pub fn remove_dir(&self, name: &str, last: &str) -> io::Result<()> {
         let top = self.dir(name)?;
         let remove = |dir: &Self, name: &[u8], flags| match fs::unlinkat(&dir.handle, name, flags) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
@@ -369,7 +369,7 @@ impl Dir {
     }
 
     /// Protects the directory from programs that remove old files, such as systemd-tmpfiles, while it is open.
-    pub(crate) fn protect(&self) {
+    pub fn protect(&self) {
         // A network file system may have no locks.
         let _ = fs::flock(&self.handle, FlockOperation::NonBlockingLockShared);
     }
@@ -382,7 +382,7 @@ impl Dir {
 /// The regular files and the empty directories of a tree, with their paths. The path of a directory ends with a slash. Names
 /// that are not UTF-8 are left out.
 #[derive(Debug, Default)]
-pub(crate) struct Walk {
+pub struct Walk {
     /// The open directories: the path, the remaining entries, and whether to report the directory as empty.
     open: Vec<(String, fs::Dir, bool)>,
     skips_unreadable: bool,
@@ -453,7 +453,7 @@ impl Iterator for Walk {
 
 /// A file that is being written under a temporary name. It is removed on drop unless `finish` has renamed it.
 #[derive(Debug)]
-pub(crate) struct Replacement {
+pub struct Replacement {
     dir: Dir,
     temporary: String,
     name: String,
@@ -461,14 +461,14 @@ pub(crate) struct Replacement {
 
 impl Replacement {
     /// Renames the file to its final name, and syncs the directory. The caller must have synced the file.
-    pub(crate) fn finish(&self) -> io::Result<()> {
+    pub fn finish(&self) -> io::Result<()> {
         let handle = &self.dir.handle;
         fs::renameat(handle, &self.temporary, handle, &self.name)?;
         self.dir.sync()
     }
 
     /// Like [`Replacement::finish`], but returns false instead of replacing a file.
-    pub(crate) fn finish_if_new(&self) -> io::Result<bool> {
+    pub fn finish_if_new(&self) -> io::Result<bool> {
         let handle = &self.dir.handle;
         match fs::linkat(
             handle,

@@ -17,7 +17,7 @@ pub(crate) fn is_temporary(name: &str) -> bool {
 }
 
 /// Runs an operation that can block, for example on a network file system.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub async fn blocking<T: Send + 'static>(
     operation: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(operation)

@@ -26,13 +26,13 @@ pub(crate) const SUFFIX: &str = ".jsonl";
 /// Maximum size of a list, which its readers keep in memory. It has room for the most files with the longest names.
 const BYTES_MAX: u64 = 128 << 20;
 /// Number of files of a job that are transferred at the same time, which hides the latency of a bucket or a disk.
-pub(crate) const TRANSFERS_MAX: usize = 8;
+pub const TRANSFERS_MAX: usize = 8;
 
 /// A file below `jobs/JOB/TOKEN.tree/NUMBER/` is a part of a *tree*: its readers receive it under its path below that directory.
-pub(crate) const TREE: &str = ".tree";
+pub const TREE: &str = ".tree";
 
 /// Splits the name of a file in a tree into the directory of the tree, and a path that cannot leave a directory.
-pub(crate) fn tree_path(name: &str) -> Option<(&str, &str)> {
+pub fn tree_path(name: &str) -> Option<(&str, &str)> {
     let parts = Vec::from_iter(name.strip_prefix(OWN)?.splitn(6, '/'));
     let [_, "jobs", _, token, _, path] = parts[..] else {
         return None;
@@ -43,7 +43,7 @@ pub(crate) fn tree_path(name: &str) -> Option<(&str, &str)> {
 }
 
 /// Whether a name in the store is the reference to a list.
-pub(crate) fn is_list(name: &str) -> bool {
+pub fn is_list(name: &str) -> bool {
     let Some(own) = name.strip_prefix(OWN) else {
         return false;
     };
@@ -82,7 +82,7 @@ fn encode(files: &[Blob]) -> Vec<u8> {
 }
 
 /// A list that is not stored yet.
-pub(crate) struct FileList {
+pub struct FileList {
     /// The directory of the list and of its copies.
     dir: String,
     files: Vec<Blob>,
@@ -93,7 +93,8 @@ pub(crate) struct FileList {
 impl FileList {
     /// Chooses the place of a list below `own`, the folder of the cluster: with the outputs of an attempt if it names any, and
     /// otherwise in a new folder. The same files and the same `nonce` give the same place.
-    pub(crate) fn new(own: &str, mut files: Vec<Blob>, nonce: u128) -> Result<Self, Error> {
+    #[doc(hidden)]
+    pub fn new(own: &str, mut files: Vec<Blob>, nonce: u128) -> Result<Self, Error> {
         let value = files.iter().rposition(is_value_or_command_result);
         let value = value.map(|index| files.remove(index));
         ensure!(
@@ -140,7 +141,8 @@ impl FileList {
     }
 
     /// Copies the [files in other folders](Self::files_elsewhere), stores the list, and returns the references for the state.
-    pub(crate) async fn store(mut self, blobs: &Blobs) -> Result<Vec<Blob>, BlobError> {
+    #[doc(hidden)]
+    pub async fn store(mut self, blobs: &Blobs) -> Result<Vec<Blob>, BlobError> {
         let mut copies = Vec::new();
         for (index, file) in self.files_elsewhere() {
             let copy = copy(blobs, blobs, &self.dir, index, file.clone());
@@ -191,10 +193,7 @@ pub(crate) async fn copy(
 }
 
 /// Like [`Blobs::expand`], but needs a store only if there is a list.
-pub(crate) async fn expand(
-    blobs: Option<&Blobs>,
-    files: Vec<Blob>,
-) -> Result<Vec<Blob>, BlobError> {
+pub async fn expand(blobs: Option<&Blobs>, files: Vec<Blob>) -> Result<Vec<Blob>, BlobError> {
     match blobs {
         Some(blobs) if !files.is_empty() => Box::pin(blobs.expand(&files)).await,
         _ if files.iter().any(|file| is_list(&file.uri)) => Err(BlobError::NoStore),

@@ -20,11 +20,8 @@ macro_rules! ensure {
 }
 
 mod blobs;
-#[cfg_attr(
-    not(feature = "agent"),
-    allow(dead_code, reason = "the blob store uses only a part")
-)]
 #[cfg(unix)]
+#[doc(hidden)]
 mod dir;
 mod file_io;
 mod file_list;
@@ -42,9 +39,6 @@ pub mod testing;
 mod worker;
 
 // Only the programs and tests of Quorate use these modules. They can change in any version.
-#[cfg(feature = "agent")]
-#[doc(hidden)]
-pub mod agent;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod api;
@@ -53,9 +47,8 @@ pub mod check;
 #[cfg(feature = "client")]
 #[doc(hidden)]
 pub mod client;
-#[cfg(all(feature = "agent", feature = "node"))]
 #[doc(hidden)]
-pub mod local;
+pub mod internal;
 #[doc(hidden)]
 pub mod machine;
 #[cfg(all(feature = "agent", feature = "server"))]

@@ -14,7 +14,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Returns the context of a request with this timeout.
-pub(crate) fn with_timeout(timeout: Duration) -> RequestContext {
+#[doc(hidden)]
+pub fn with_timeout(timeout: Duration) -> RequestContext {
     RequestContext {
         timeout,
         ..RequestContext::default()

@@ -2,9 +2,9 @@
 //! uses the real gRPC API of a queue that loses responses on request.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use crate::support::{FakeQueue, Stalls};
 use bytes::Bytes;
 use quorate_core::error::{Code, Kind};
+use quorate_queue_contract::fake::{FakeQueue, Stalls};
 use quorate_work_queue::api::Api;
 use quorate_work_queue::machine::{BatchId, ChildView, Command, Completion, Settlement, State};
 use quorate_work_queue::service::{RequestContext, Retrying};

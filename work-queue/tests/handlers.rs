@@ -122,7 +122,7 @@ fn endless() -> (
 fn jobs_are_released_before_the_runtime_of_main_has_ended() {
     for is_spawned in [false, true] {
         for main in [one_thread(), Runtime::new().unwrap()] {
-            let fake = crate::support::FakeQueue::new(30_000);
+            let fake = quorate_queue_contract::fake::FakeQueue::new(30_000);
             fake.push("null");
             // The release takes a while.
             fake.lock().refuse_settles = 1;

@@ -4,7 +4,6 @@
 #[macro_use]
 extern crate quorate_queue_contract;
 
-mod agent;
 mod client;
 mod contract;
 mod events;
@@ -16,7 +15,6 @@ mod malformed;
 mod pipelines;
 mod sharing;
 mod streams;
-mod support;
 mod surface;
 mod worker;
 

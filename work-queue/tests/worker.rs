@@ -2,8 +2,8 @@
 //! leases are not started, and a shutdown returns unfinished jobs to the queue.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use crate::support::FakeQueue;
 use quorate_core::error::Error;
+use quorate_queue_contract::fake::FakeQueue;
 use quorate_work_queue::machine::{Completion, Failure, LeaseId, Settlement};
 use quorate_work_queue::{Context, Dead, Job, JobError, Retry, StopReason, Worker, WorkerReport};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -7,7 +7,7 @@ use super::convert::lines::Converter;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use quorate_core::output::Destination;
-use quorate_work_queue::agent::OutputObserver;
+use quorate_runner::agent::OutputObserver;
 use quorate_work_queue::machine::Lease;
 use std::os::fd::AsFd;
 use std::pin::pin;

@@ -17,7 +17,7 @@ use crate::pipeline::{graph, image_env, stale, workers};
 use crate::runtime::block_on;
 use crate::view::{List, Page, RunReport, nodes};
 use clap::{Args, Subcommand};
-use quorate_work_queue::agent::{self, Images, JobExecutor, OwnImage};
+use quorate_runner::agent::{self, Images, JobExecutor, OwnImage};
 use quorate_work_queue::{Error, Name, Run, RunId, Stage};
 use std::path::{Path, PathBuf};
 

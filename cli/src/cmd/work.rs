@@ -12,7 +12,7 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, ops, telemetry};
 use quorate_core::types::Name;
-use quorate_work_queue::agent::{
+use quorate_runner::agent::{
     self, DisplayMode, Images, JobExecutor, StartError, StdoutUse, User, supervisor,
 };
 use quorate_work_queue::server::VERSION;

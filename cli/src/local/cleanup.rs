@@ -2,7 +2,7 @@
 
 use crate::connect::{self, Connection};
 use crate::errors::Outcome;
-use quorate_work_queue::local::finish_sweeps;
+use quorate_runner::local::finish_sweeps;
 use quorate_work_queue::{BlobUsage, Code, Error, JobFilter, Name, Queue};
 use std::collections::BTreeSet;
 

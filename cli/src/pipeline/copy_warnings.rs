@@ -2,7 +2,7 @@
 
 use crate::download::warn;
 use quorate_core::text::count;
-use quorate_work_queue::agent::is_flattened;
+use quorate_runner::agent::is_flattened;
 use quorate_work_queue::{Blob, ItemView};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -2,8 +2,8 @@
 
 use crate::output::{Document, Render};
 use crate::table::Table;
+use quorate_runner::agent::StageForecast;
 use quorate_work_queue::Name;
-use quorate_work_queue::agent::StageForecast;
 use serde::Serialize;
 
 #[derive(Serialize)]

@@ -4,8 +4,9 @@
 //! if they receive variables or run in local images. In edition 2, it is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
 
 use super::input::key;
-use quorate_work_queue::agent::stamp::Stamp;
-use quorate_work_queue::{PipelineSpec, RunId, Stage, StageJob, agent};
+use quorate_runner::agent;
+use quorate_runner::agent::stamp::Stamp;
+use quorate_work_queue::{PipelineSpec, RunId, Stage, StageJob};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Read as _;

@@ -7,7 +7,7 @@ use crate::errors::{Failure, Outcome};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::text::count;
-use quorate_work_queue::agent::pinned_digest;
+use quorate_runner::agent::pinned_digest;
 use quorate_work_queue::{
     Code, Name, NewRun, PipelineSpec, PipelineView, Queue, Run, RunState, RunView, Stage,
 };

@@ -3,8 +3,9 @@
 use super::lost::files_of;
 use super::resume::say;
 use quorate_core::text::on_one_line;
-use quorate_work_queue::agent::stamp::Stamp;
-use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView, agent};
+use quorate_runner::agent;
+use quorate_runner::agent::stamp::Stamp;
+use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;

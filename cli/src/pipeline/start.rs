@@ -22,7 +22,7 @@ use crate::submit::files::require_store;
 use crate::submit::{Item as Input, Source};
 use crate::{local, parse};
 use clap::{ArgGroup, Args};
-use quorate_work_queue::agent::Forecast;
+use quorate_runner::agent::Forecast;
 use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView};
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -11,7 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::LogFormat;
 use quorate_core::runtime::{Settings, Shutdown, telemetry};
-use quorate_work_queue::agent::{self, DisplayMode, Images, JobExecutor, supervisor};
+use quorate_runner::agent::{self, DisplayMode, Images, JobExecutor, supervisor};
 use quorate_work_queue::{Name, PipelineSpec, RunView, Stage};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

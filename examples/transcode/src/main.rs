@@ -5,7 +5,7 @@
 use anyhow::{Context as _, bail};
 use clap::{Parser, Subcommand};
 use quorate_core::signals::EndSignals;
-use quorate_work_queue::agent::supervisor;
+use quorate_runner::agent::supervisor;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

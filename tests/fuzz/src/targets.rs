@@ -23,8 +23,8 @@ use quorate_leader_election::machine::{
 };
 use quorate_leader_election::node::ElectionNode;
 use quorate_proto::scatter::LeafPart;
+use quorate_runner::agent::{ProgressParser, restore_checkpoint};
 use quorate_sim::corpus::{self, Files};
-use quorate_work_queue::agent::{ProgressParser, restore_checkpoint};
 use quorate_work_queue::machine::{
     self as queue, Command as QueueCommand, LeaseRequest, NewJob, QueueStateMachine, Settings,
 };

@@ -98,3 +98,12 @@ mod tests {
         assert!(ports.iter().all(|port| range.contains(port)));
     }
 }
+
+/// Creates a named pipe. It runs a program, because macOS lacks `mkfifoat`.
+///
+/// # Panics
+/// The pipe cannot be created.
+pub fn create_pipe(path: &std::path::Path) {
+    let created = std::process::Command::new("mkfifo").arg(path).status();
+    assert!(created.expect("mkfifo exists").success());
+}

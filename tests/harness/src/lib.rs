@@ -6,7 +6,7 @@ mod process;
 mod programs;
 mod rng;
 
-pub use host::{free_ports, temp_dir};
+pub use host::{create_pipe, free_ports, temp_dir};
 pub use process::{Server, Usage, clean_command, memory};
-pub use programs::find_program;
+pub use programs::{built_program, find_program};
 pub use rng::Rng;

@@ -1,4 +1,4 @@
-//! Finds the programs that `make setup` installs for the ignored tests.
+//! Finds the programs that `make setup` installs for the ignored tests, and those of this workspace.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,4 +15,18 @@ pub fn find_program(name: &str) -> PathBuf {
     let errors = String::from_utf8_lossy(&found.stderr);
     assert!(found.status.success(), "{errors}");
     PathBuf::from(String::from_utf8_lossy(&found.stdout).trim_end())
+}
+
+/// Returns the path of a program of another crate in the build of the running test.
+///
+/// # Panics
+/// The program is not built.
+#[track_caller]
+pub fn built_program(name: &str) -> PathBuf {
+    let test = std::env::current_exe().expect("the test has a path");
+    let mut places = test.ancestors().skip(1).take(2).map(|dir| dir.join(name));
+    let Some(program) = places.find(|path| path.is_file()) else {
+        panic!("{name} is not built; run `cargo build --bin {name}` first");
+    };
+    program
 }

@@ -1,5 +1,5 @@
 //! The supervisor of commands as a separate program, for programs that embed the worker agent but cannot be started as the
-//! supervisor themselves (`agent::Config::helper`). `quorate` contains the supervisor too, but its workers prefer this program,
+//! supervisor themselves (`quorate_runner::init`). `quorate` contains the supervisor too, but its workers prefer this program,
 //! which starts faster.
 
 use std::io::Write as _;

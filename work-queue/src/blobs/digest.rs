@@ -13,7 +13,7 @@ type Sha256 = ring::digest::Context;
 type Sha256 = sha2::Sha256;
 
 /// The size and the hash of the content so far.
-pub(crate) struct Digest {
+pub struct Digest {
     hash: Sha256,
     bytes: u64,
 }
@@ -29,13 +29,15 @@ impl Default for Digest {
 }
 
 impl Digest {
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
+    #[doc(hidden)]
+    pub fn update(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
         self.bytes += bytes.len() as u64;
     }
 
     /// Returns the hash in hexadecimal digits.
-    pub(crate) fn sha256(&self) -> String {
+    #[doc(hidden)]
+    pub fn sha256(&self) -> String {
         #[cfg(feature = "client")]
         let hash = self.hash.clone().finish();
         #[cfg(not(feature = "client"))]

@@ -143,11 +143,32 @@ impl BlobError {
 }
 
 /// Returns advice for the end of an error message if a disk is full.
-pub(crate) fn disk_hint(error: &io::Error) -> &'static str {
+pub fn disk_hint(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             " (the disk is full: free space, or give the worker another directory)"
         }
         _ => "",
+    }
+}
+
+/// The failure of an attempt of the worker agent whose files cannot be transferred.
+impl From<BlobError> for crate::machine::Failure {
+    fn from(error: BlobError) -> Self {
+        let setting = match error {
+            BlobError::NoStore | BlobError::Missing { .. } | BlobError::Elsewhere { .. } => {
+                " (QUORATE_BLOBS)"
+            }
+            _ => "",
+        };
+        Self {
+            retry: error.is_transient(),
+            // The job is not at fault if a bucket fails.
+            uncounted: matches!(
+                error,
+                BlobError::Unavailable { .. } | BlobError::Rejected { .. }
+            ),
+            ..Self::new(format!("{error}{setting}"))
+        }
     }
 }

@@ -21,15 +21,11 @@ mod value;
 
 #[cfg(all(feature = "node", feature = "s3"))]
 pub use bucket::backups::BackupBucket;
-#[cfg(feature = "agent")]
-pub(crate) use digest::Digest;
+pub use digest::Digest;
 pub use error::BlobError;
-#[cfg(feature = "agent")]
-pub(crate) use error::disk_hint;
-pub(crate) use source::Source;
-#[cfg(feature = "agent")]
-pub(crate) use value::is_value;
-pub(crate) use value::is_value_or_command_result;
+pub use error::disk_hint;
+pub use source::Source;
+pub use value::{is_value, is_value_or_command_result};
 
 use crate::file_io::{blocking, temporary_name};
 use crate::machine::Blob;
@@ -48,7 +44,7 @@ use std::time::SystemTime;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The prefix of the blob names that Quorate generates.
-pub(crate) const OWN: &str = "quorate/";
+pub const OWN: &str = "quorate/";
 
 /// The file that [`Blobs::check_writable`] writes. The name is fixed, so a store that forbids deletions keeps only one such file.
 const PROBE: &str = ".quorate-probe";
@@ -102,10 +98,10 @@ pub(crate) enum Listing {
 pub(crate) type Chunks = BoxStream<'static, Result<Bytes, BlobError>>;
 
 /// The content of a blob.
-pub(crate) struct Content {
+pub struct Content {
     /// Size in bytes.
     pub(crate) size: u64,
-    pub(crate) stream: Chunks,
+    pub stream: Chunks,
 }
 
 /// The operations of a directory, a bucket or the servers. [`Blobs`] has checked all names. `Display` shows the location.
@@ -275,12 +271,14 @@ impl Blobs {
 
     /// Whether requests to the store have kept failing. A background task then probes it, and only a successful probe ends this
     /// state.
-    pub(crate) fn is_down(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_down(&self) -> bool {
         self.store.is_down()
     }
 
     /// Returns a handle whose requests outlast a long outage, for results that would otherwise be lost.
-    pub(crate) fn with_long_retries(&self) -> Self {
+    #[doc(hidden)]
+    pub fn with_long_retries(&self) -> Self {
         let store = self.store.with_long_retries();
         store.map_or_else(|| self.clone(), |store| Self { store })
     }
@@ -381,7 +379,8 @@ impl Blobs {
     ///
     /// # Errors
     /// Fails if the blob does not exist, or if the store fails.
-    pub(crate) async fn read(&self, uri: &str) -> Result<Content, BlobError> {
+    #[doc(hidden)]
+    pub async fn read(&self, uri: &str) -> Result<Content, BlobError> {
         self.store.read(&self.resolve(uri)?).await
     }
 
@@ -436,7 +435,8 @@ impl Blobs {
     }
 
     /// Writes a blob to an open file. Verifies it like [`Blobs::fetch`].
-    pub(crate) async fn copy(&self, blob: &Blob, to: std::fs::File) -> Result<Blob, BlobError> {
+    #[doc(hidden)]
+    pub async fn copy(&self, blob: &Blob, to: std::fs::File) -> Result<Blob, BlobError> {
         self.store.copy(&self.resolve(&blob.uri)?, blob, to).await
     }
 
@@ -532,12 +532,8 @@ impl Blobs {
     }
 
     /// Stores the content of an open file as `name`.
-    #[cfg(feature = "agent")]
-    pub(crate) async fn store_file(
-        &self,
-        file: std::fs::File,
-        name: &str,
-    ) -> Result<Blob, BlobError> {
+    #[doc(hidden)]
+    pub async fn store_file(&self, file: std::fs::File, name: &str) -> Result<Blob, BlobError> {
         let source = Source::file(file, format!("copying a file to {name}"));
         self.write(name, source).await
     }
@@ -585,7 +581,7 @@ pub(crate) fn is_url(uri: &str) -> bool {
 }
 
 /// Returns the last segment of a reference, without the escapes of a URL.
-pub(crate) fn file_name(uri: &str) -> String {
+pub fn file_name(uri: &str) -> String {
     let path = url_path(uri);
     let path = path.as_deref().unwrap_or(Path::new(uri)).to_string_lossy();
     path.rsplit('/').next().unwrap_or_default().to_owned()

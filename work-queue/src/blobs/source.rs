@@ -12,7 +12,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 /// The content of a file, which is hashed while it is read.
-pub(crate) struct Source {
+pub struct Source {
     chunks: stream::Fuse<Chunks>,
     /// A file of this host with the name of its reading. It replaces the chunks when the first of them is needed.
     file: Option<(File, String)>,
@@ -33,7 +33,8 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(crate) fn new(chunks: Chunks, size: Option<u64>) -> Self {
+    #[doc(hidden)]
+    pub fn new(chunks: Chunks, size: Option<u64>) -> Self {
         Self {
             chunks: chunks.fuse(),
             file: None,
@@ -131,7 +132,8 @@ impl Source {
     }
 
     /// Reads the rest, and returns the reference to the whole content.
-    pub(crate) async fn finish(mut self, uri: &str) -> Result<Blob, BlobError> {
+    #[doc(hidden)]
+    pub async fn finish(mut self, uri: &str) -> Result<Blob, BlobError> {
         if let Some(file) = self.take_file() {
             self.digest = on_thread(move |dropped| file.read(dropped, |_| Ok(()))).await?;
         }

@@ -11,12 +11,12 @@ fn own_name(file: &Blob) -> Option<&str> {
 
 /// Whether a file is a payload or a result of the library. The directory `values/` distinguishes it from an ordinary input with
 /// the same name.
-pub(crate) fn is_value(file: &Blob) -> bool {
+pub fn is_value(file: &Blob) -> bool {
     own_name(file).is_some_and(|name| name.starts_with("values/"))
 }
 
 /// Like [`is_value`], but also accepts the large result of a command, which the agent stores as `jobs/JOB/TOKEN/result.json`.
-pub(crate) fn is_value_or_command_result(file: &Blob) -> bool {
+pub fn is_value_or_command_result(file: &Blob) -> bool {
     let output = own_name(file).and_then(|name| name.strip_prefix("jobs/")?.splitn(3, '/').nth(2));
     is_value(file) || output == Some("result.json")
 }

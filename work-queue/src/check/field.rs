@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub(super) const COUNT_MAX: u64 = 1 << 53;
 
 /// Prefixes an error message with the location of the error.
-pub(crate) fn within(place: impl Display, mut error: Error) -> Error {
+pub fn within(place: impl Display, mut error: Error) -> Error {
     // An index, such as `[3]`, follows the name of its list without a colon.
     let colon = if error.detail.starts_with('[') {
         ""

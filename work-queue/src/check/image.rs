@@ -13,7 +13,7 @@ const MILLICPUS_MIN: u64 = 10;
 const MEMORY_BYTES_MIN: u64 = 6 << 20;
 
 /// Fails if an engine could take the name of an image for something else, such as an option.
-pub(crate) fn reference(image: &str) -> Result<(), Error> {
+pub fn reference(image: &str) -> Result<(), Error> {
     text("image", image)?;
     let is_valid = |it: char| it.is_ascii_alphanumeric() || "._-/:@[]".contains(it);
     ensure!(

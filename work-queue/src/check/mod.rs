@@ -9,7 +9,8 @@ pub(crate) mod cron;
 mod edition;
 mod field;
 mod filter;
-pub(crate) mod image;
+#[doc(hidden)]
+pub mod image;
 mod job;
 mod level;
 mod pipeline;
@@ -20,12 +21,13 @@ mod settings;
 
 #[cfg(feature = "server")]
 pub(crate) use field::is_sha256;
-pub(crate) use field::{blob, range, text, within};
+pub use field::within;
+pub(crate) use field::{blob, range, text};
 pub(crate) use filter::redrive;
 pub(crate) use job::new_job;
 pub use level::{at_level, depends_on_level, feature_at_level};
 pub(crate) use pipeline::items;
-pub(crate) use resources::resources;
+pub use resources::resources;
 
 use crate::machine::{
     Blob, BlobSettings, Command, Handover, LeaseRequest, NewJob, Progress, Query, Renewal,

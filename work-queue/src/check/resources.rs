@@ -6,7 +6,7 @@ use quorate_core::error::Error;
 
 /// Checks the resources of a job or worker. Names and labels may contain only a few special characters, so that later versions
 /// can use the others as operators.
-pub(crate) fn resources(field: &str, resources: &Resources) -> Result<(), Error> {
+pub fn resources(field: &str, resources: &Resources) -> Result<(), Error> {
     at_most(field, resources.iter().len(), limits::RESOURCES_MAX)?;
     let max = limits::RESOURCE_NAME_BYTES_MAX;
     let word = |word: &str| {

@@ -33,7 +33,7 @@ pub mod types;
 mod workers;
 
 pub(crate) use jobs::calendar;
-pub(crate) use jobs::death::STALLED;
+pub use jobs::death::STALLED;
 pub use leader_state::QueueLeaderState;
 pub use queries::statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 #[cfg(feature = "server")]

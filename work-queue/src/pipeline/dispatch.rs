@@ -12,20 +12,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Passes each job to the handler of its stage. Several stages can share a queue.
-pub(crate) struct Dispatcher {
+pub struct Dispatcher {
     pipeline: Name,
     stages: BTreeMap<Name, (StageKind, Arc<dyn Handler>)>,
 }
 
 impl Dispatcher {
-    pub(crate) fn new(pipeline: &Name) -> Self {
+    /// Returns a dispatcher without stages.
+    pub fn new(pipeline: &Name) -> Self {
         Self {
             pipeline: pipeline.clone(),
             stages: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn add(&mut self, stage: &Stage, handler: Arc<dyn Handler>) {
+    /// Sets the handler of a stage.
+    pub fn add(&mut self, stage: &Stage, handler: Arc<dyn Handler>) {
         self.stages
             .insert(stage.name.clone(), (stage.kind, handler));
     }
@@ -52,7 +54,7 @@ impl Handler for Dispatcher {
 }
 
 /// Returns a job to its queue for another worker, without counting an attempt.
-pub(crate) async fn decline(lease: &Lease, context: &Context, failure: Failure) -> Settlement {
+pub async fn decline(lease: &Lease, context: &Context, failure: Failure) -> Settlement {
     tracing::warn!(queue = %lease.queue, job = %lease.job, error = &*failure.error, "the job returns to the queue");
     context.pause_before_return().await;
     Settlement::Fail(failure.uncounted())
@@ -60,7 +62,7 @@ pub(crate) async fn decline(lease: &Lease, context: &Context, failure: Failure) 
 
 /// Returns the resources with which a worker can run any one job of these stages, on all shards. The resources in `given` take
 /// precedence.
-pub(crate) fn provides(
+pub fn provides(
     spec: &PipelineSpec,
     stages: &[&Stage],
     given: Resources,
@@ -111,7 +113,7 @@ fn shards(spec: &PipelineSpec, stage: &Stage) -> u32 {
 }
 
 /// Returns the decision of a splitter. An item without a route is dropped.
-pub(crate) fn handover_to(routes: impl IntoIterator<Item = impl AsRef<str>>) -> Handover {
+pub fn handover_to(routes: impl IntoIterator<Item = impl AsRef<str>>) -> Handover {
     let routes = Vec::from_iter(routes.into_iter().map(|route| Arc::from(route.as_ref())));
     Handover {
         drop: routes.is_empty(),
@@ -120,7 +122,7 @@ pub(crate) fn handover_to(routes: impl IntoIterator<Item = impl AsRef<str>>) -> 
 }
 
 /// Fails if an attempt has produced fewer items than earlier attempts have emitted.
-pub(crate) fn check_repeated(produced: u32, emitted: u32) -> Result<(), Fail> {
+pub fn check_repeated(produced: u32, emitted: u32) -> Result<(), Fail> {
     if produced < emitted {
         return Err(Fail(format!(
             "this attempt has produced {produced} items, but an earlier one has emitted {emitted}; each attempt must produce the \

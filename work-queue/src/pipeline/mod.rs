@@ -5,8 +5,7 @@ mod dispatch;
 mod flow;
 
 pub use context::{Emitter, StageContext, StageItem};
-#[cfg(feature = "agent")]
-pub(crate) use dispatch::{Dispatcher, check_repeated, decline, handover_to, provides};
+pub use dispatch::{Dispatcher, check_repeated, decline, handover_to, provides};
 pub use flow::Flow;
 
 use crate::machine::{NewRun, PipelineSpec, Resources, RunState, Stage};

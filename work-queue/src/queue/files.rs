@@ -216,7 +216,8 @@ impl Queue {
     }
 
     /// Replaces the files of a job or an item by a list in the blob store, if they are too many for the replicated state.
-    pub(crate) async fn pack_files(&self, files: Vec<Blob>) -> Result<Vec<Blob>, Error> {
+    #[doc(hidden)]
+    pub async fn pack_files(&self, files: Vec<Blob>) -> Result<Vec<Blob>, Error> {
         if files.len() <= limits::INPUTS_MAX {
             return Ok(files);
         }
@@ -237,14 +238,16 @@ impl Queue {
     }
 
     /// Reverses [`Queue::pack_files`].
-    pub(crate) async fn expand_files(&self, files: Vec<Blob>) -> Result<Vec<Blob>, Error> {
+    #[doc(hidden)]
+    pub async fn expand_files(&self, files: Vec<Blob>) -> Result<Vec<Blob>, Error> {
         let blobs = self.files.as_ref().map(|files| &files.blobs);
         let expanded = file_list::expand(blobs, files).await;
         expanded.map_err(store_error)
     }
 
     /// Returns the folder for new files of this cluster, `quorate/CLUSTER_ID`. Fails if the quota is reached.
-    pub(crate) async fn blob_folder(&self) -> Result<Arc<str>, Error> {
+    #[doc(hidden)]
+    pub async fn blob_folder(&self) -> Result<Arc<str>, Error> {
         let cache = || Some(lock(&self.files.as_ref()?.folder));
         let cached = cache().and_then(|cache| cache.clone());
         if let Some((_, folder)) = cached.filter(|(at, _)| at.elapsed() < FOLDER_VALID) {
@@ -260,7 +263,8 @@ impl Queue {
     }
 
     /// Returns the blob store, or fails if there is none.
-    pub(crate) fn required_blobs(&self) -> Result<&Blobs, Error> {
+    #[doc(hidden)]
+    pub fn required_blobs(&self) -> Result<&Blobs, Error> {
         let missing = || Error::invalid("there is no blob store; set one with Queue::blobs");
         Ok(&self.files.as_ref().ok_or_else(missing)?.blobs)
     }

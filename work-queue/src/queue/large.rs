@@ -13,7 +13,8 @@ const VALUE_BYTES_MAX: usize = 256 << 20;
 
 impl Queue {
     /// Returns the size above which a value needs the blob store. With a store, it is the limit that each cluster accepts.
-    pub(crate) fn inline_bytes_max(&self) -> usize {
+    #[doc(hidden)]
+    pub fn inline_bytes_max(&self) -> usize {
         match self.files {
             Some(_) => limits::PAYLOAD_BYTES_MAX,
             None => limits::INLINE_BYTES_MAX,
@@ -32,7 +33,8 @@ impl Queue {
     }
 
     /// Reverses [`Queue::store_payload`]. `is_payload` selects the inputs that can contain the payload.
-    pub(crate) async fn load_payload(
+    #[doc(hidden)]
+    pub async fn load_payload(
         &self,
         lease: &mut Lease,
         is_payload: fn(&Blob) -> bool,
@@ -53,7 +55,8 @@ impl Queue {
     }
 
     /// Returns the completion of a job with this JSON as its result.
-    pub(crate) async fn store_result(&self, mut result: Bytes) -> Result<Completion, Error> {
+    #[doc(hidden)]
+    pub async fn store_result(&self, mut result: Bytes) -> Result<Completion, Error> {
         let mut outputs = Vec::new();
         if result.len() > self.inline_bytes_max() {
             let stored = self.store("result", std::mem::take(&mut result));
@@ -120,7 +123,7 @@ impl Queue {
 
 /// Returns the failure of a job whose payload cannot be loaded. It does not count as an attempt, because the blob store of this
 /// worker may be the wrong one. Only an invalid reference makes the job dead.
-pub(crate) fn load_failure(error: Error) -> Failure {
+pub fn load_failure(error: Error) -> Failure {
     Failure {
         retry: error.code != Code::InvalidArgument,
         ..Failure::new(error.detail).uncounted()

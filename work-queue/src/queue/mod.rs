@@ -17,7 +17,7 @@ mod schedules;
 pub use batch::{Batch, BatchBuilder};
 pub use bulk::{CancelledJobs, JobSelection};
 pub use jobs::{Enqueued, JobBuilder, requests};
-pub(crate) use large::load_failure;
+pub use large::load_failure;
 pub use pipelines::Run;
 pub(crate) use pipelines::{halve_request, item_requests};
 pub use producer::{Producer, Receipt};

@@ -141,7 +141,8 @@ impl Queue {
     }
 
     /// Loads the payload of an item if it is in the blob store, and removes its file from the inputs.
-    pub(crate) async fn load_item(&self, item: &mut Item) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn load_item(&self, item: &mut Item) -> Result<(), Error> {
         for what in ["payload", "result"] {
             self.load(what, &mut item.payload, &mut item.inputs).await?;
         }
@@ -392,7 +393,8 @@ impl Run {
         self.queue.query(self.query(None, 0)).await?.run()
     }
 
-    pub(crate) async fn view_through_outages(&self) -> Result<RunView, Error> {
+    #[doc(hidden)]
+    pub async fn view_through_outages(&self) -> Result<RunView, Error> {
         self.queue
             .query_through_outages(self.query(None, 0))
             .await?

@@ -160,7 +160,8 @@ impl Context {
 
     /// Keeps the slot busy for `RETURN_PAUSE`. Otherwise, a worker that cannot run any job would quickly lease and return all
     /// ready jobs, and each of them would be delayed before another worker receives it.
-    pub(crate) async fn pause_before_return(&self) {
+    #[doc(hidden)]
+    pub async fn pause_before_return(&self) {
         let _ = tokio::time::timeout(RETURN_PAUSE, self.cancelled()).await;
     }
 
@@ -185,8 +186,8 @@ impl Context {
 
     /// Whether the worker shuts down, or begins to do so soon. A signal to all processes of a service can end the work of a job
     /// before it reaches the worker.
-    #[cfg(feature = "agent")]
-    pub(crate) async fn drains_soon(&self) -> bool {
+    #[doc(hidden)]
+    pub async fn drains_soon(&self) -> bool {
         let draining = tokio::time::timeout(quorate_core::signals::SPREAD_MAX, self.draining());
         draining.await.is_ok()
     }
@@ -198,8 +199,8 @@ impl Context {
     }
 
     /// Returns the latest time at which the handler is dropped. No other worker leases the job before then.
-    #[cfg(feature = "agent")]
-    pub(crate) fn run_until(&self) -> MonoInstant {
+    #[doc(hidden)]
+    pub fn run_until(&self) -> MonoInstant {
         MonoInstant(self.shared.run_until.load(Ordering::Acquire))
     }
 
@@ -222,7 +223,8 @@ impl Context {
         self.report(Progress::new(done, total, unit, message));
     }
 
-    pub(crate) fn report(&self, mut progress: Progress) {
+    #[doc(hidden)]
+    pub fn report(&self, mut progress: Progress) {
         // The queue would reject the whole heartbeat, which also renews the worker's other leases.
         for number in [&mut progress.done, &mut progress.total] {
             if !(0.0..f64::INFINITY).contains(number) {

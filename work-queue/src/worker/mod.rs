@@ -189,8 +189,8 @@ impl Worker {
 
     /// Reports in this channel whether the worker is connected to its queue, and the reason if it is not.
     #[must_use]
-    #[cfg(feature = "agent")]
-    pub(crate) fn status(mut self, status: watch::Sender<ClusterInfo>) -> Self {
+    #[doc(hidden)]
+    pub fn status(mut self, status: watch::Sender<ClusterInfo>) -> Self {
         self.status = status;
         self
     }
@@ -318,7 +318,7 @@ impl WorkerHandle {
 }
 
 /// Returns the host name and process ID, which identify the process to humans.
-pub(crate) fn default_name() -> String {
+pub fn default_name() -> String {
     let host = quorate_core::system::host_name();
     format!("{host}-{}", std::process::id())
 }

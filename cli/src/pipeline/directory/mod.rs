@@ -18,7 +18,7 @@ use crate::download::{self, Content, Staging};
 use crate::errors::{Failure, Outcome};
 use names::{Origin, Wanted};
 use quorate_core::text::hex;
-use quorate_work_queue::agent::stamp::sha256;
+use quorate_runner::agent::stamp::sha256;
 use quorate_work_queue::{Blob, Blobs, Item, ItemView, Name, PipelineSpec, RunState, RunView};
 use record::{NO_INPUT, Record, Source};
 use root::{Root, absolute};

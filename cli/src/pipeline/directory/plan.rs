@@ -2,7 +2,7 @@
 
 use super::names::Wanted;
 use super::record::{Claim, Files, NO_INPUT, is_allowed};
-use quorate_work_queue::agent::stamp::Stamp;
+use quorate_runner::agent::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the directory has at a path.

@@ -157,8 +157,7 @@ async fn edited_and_foreign_files_stay_and_deleted_ones_return() {
         fs::write(site.path(name), "mine").unwrap();
     }
     fs::remove_file(site.path("out/y")).unwrap();
-    let stamp =
-        || quorate_work_queue::agent::stamp::Stamp::of(&site.path("out/z").metadata().unwrap());
+    let stamp = || quorate_runner::agent::stamp::Stamp::of(&site.path("out/z").metadata().unwrap());
     let before = stamp();
     let error = site
         .run("a:w=2 b c:y=1 d:z=1 e:same=mine")

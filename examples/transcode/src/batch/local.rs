@@ -10,9 +10,10 @@ use crate::job::start::{self, Film};
 use anyhow::{Context as _, anyhow};
 use quorate_core::log::LogError;
 use quorate_core::text::count;
-use quorate_work_queue::agent::{self, DisplayMode, JobExecutor};
+use quorate_runner::agent::{self, DisplayMode, JobExecutor};
+use quorate_runner::local;
 use quorate_work_queue::{
-    Blob, Blobs, CancellationToken, Code, Error, Queue, RunId, RunView, StartError, limits, local,
+    Blob, Blobs, CancellationToken, Code, Error, Queue, RunId, RunView, StartError, limits,
 };
 use std::collections::BTreeSet;
 use std::fs;

@@ -2,7 +2,7 @@
 
 use crate::say::size;
 use anyhow::{bail, ensure};
-use quorate_work_queue::local::DIR;
+use quorate_runner::local::DIR;
 use quorate_work_queue::{Code, Error};
 use std::cell::Cell;
 use std::time::{Duration, Instant};

@@ -3,8 +3,8 @@
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{Pattern, Settings, Shutdown, telemetry};
+use quorate_runner::agent::{self, JobExecutor, supervisor};
 use quorate_work_queue::Queue;
-use quorate_work_queue::agent::{self, JobExecutor, supervisor};
 use std::ffi::OsString;
 use std::path::PathBuf;
 

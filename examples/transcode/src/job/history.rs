@@ -3,8 +3,8 @@
 use super::start::{Film, LABEL};
 use crate::item::{ENCODE, EXIT_UNREADABLE, Piece, SPLIT};
 use quorate_core::error::Error;
+use quorate_runner::agent::EXIT_DEAD_ERROR;
 use quorate_work_queue::JobFilter;
-use quorate_work_queue::agent::EXIT_DEAD_ERROR;
 use quorate_work_queue::machine::{Attempt, AttemptOutcome, JobView, State};
 
 /// Maximum length of a reason, in characters.

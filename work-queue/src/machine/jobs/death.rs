@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The error of a stalled attempt.
-pub(crate) const STALLED: &str = "no progress within the stall_ms of the queue";
+pub const STALLED: &str = "no progress within the stall_ms of the queue";
 
 /// The error of a lost lease.
 const LOST: &str = "lost its worker";

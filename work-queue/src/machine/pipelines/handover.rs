@@ -222,7 +222,8 @@ impl<'a> Plan<'a> {
 impl PipelineSpec {
     /// Returns each stage with jobs that an item reaches next, with its path and its content there. The item leaves `source`, or is
     /// an input of the run. Without `routes`, it takes all of them.
-    pub(crate) fn arrivals(
+    #[doc(hidden)]
+    pub fn arrivals(
         &self,
         source: Option<usize>,
         path: Vec<u32>,

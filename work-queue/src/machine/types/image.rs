@@ -21,12 +21,14 @@ pub struct StageResources {
 
 impl StageResources {
     /// Returns `cpu` in thousandths, if it is valid.
-    pub(crate) fn millicpus(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn millicpus(&self) -> Option<u64> {
         amount(self.cpu.as_ref()?, &[("", 1_000), ("m", 1)])
     }
 
     /// Returns `memory` in bytes, if it is valid.
-    pub(crate) fn memory_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> Option<u64> {
         #[rustfmt::skip]
         let units = [
             ("", 1), ("k", 1_000), ("M", 1_000_000), ("G", 1_000_000_000), ("T", 1_000_000_000_000),

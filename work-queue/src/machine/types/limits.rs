@@ -4,7 +4,8 @@
 /// The machine level from which payloads and results are on disk. It raises several limits.
 pub(crate) const DISK_LEVEL: u16 = 2;
 /// The machine level that adds edition 2 of pipelines, with their cache.
-pub(crate) const CACHE_LEVEL: u16 = 3;
+#[doc(hidden)]
+pub const CACHE_LEVEL: u16 = 3;
 /// The machine level that adds temporary queues, broadcasts, and the wait for several queues.
 pub(crate) const TEMPORARY_LEVEL: u16 = 3;
 /// The machine level that adds what outages need: short histories, dead jobs that stay longer, isolated attempts, and searches.

@@ -247,7 +247,8 @@ impl PipelineSpec {
     }
 
     /// Returns the indexes of the stages of a checked definition through which items can reach a stage.
-    pub(crate) fn ancestors(&self, stage: usize) -> Vec<usize> {
+    #[doc(hidden)]
+    pub fn ancestors(&self, stage: usize) -> Vec<usize> {
         let (mut names, mut found) = (Vec::from_iter(&self.stages[stage].from), Vec::new());
         for (index, earlier) in self.stages[..stage].iter().enumerate().rev() {
             if names.contains(&&earlier.name) {
@@ -352,13 +353,15 @@ impl Stage {
     }
 
     /// Whether the stage has a command or a URL.
-    pub(crate) fn is_runnable(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_runnable(&self) -> bool {
         !self.command.is_empty() || self.http.is_some()
     }
 
     /// Returns the label of the stage in [`Stage::COMMANDS`], `QUEUE:WORK`. `QUEUE` is a hash of its queue. `WORK` is a hash of
     /// the pipeline's name, and of the stage's name, kind, command, URL, image and resources.
-    pub(crate) fn command_label(&self, pipeline: &Name) -> String {
+    #[doc(hidden)]
+    pub fn command_label(&self, pipeline: &Name) -> String {
         let queue = codec::encode(&self.queue);
         let mut work = codec::encode(&(pipeline, &self.name, self.kind, &self.command, &self.http));
         // Only edition 2 sets this field, and a worker of version 0.1.1 does not know that edition.

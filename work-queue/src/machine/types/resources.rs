@@ -69,7 +69,8 @@ impl Resources {
     }
 
     /// Returns the labels of a resource, if it exists.
-    pub(crate) fn labels_of(&self, name: &str) -> Option<&[Arc<str>]> {
+    #[doc(hidden)]
+    pub fn labels_of(&self, name: &str) -> Option<&[Arc<str>]> {
         let found = self.iter().find(|(other, _)| ***other == *name);
         found.map(|(_, resource)| resource.labels())
     }

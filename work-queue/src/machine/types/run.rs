@@ -36,7 +36,8 @@ impl Item {
 
     /// Whether a label describes the input file, and has the special rules for that at this machine level. Users do not set such
     /// a label, so it does not count toward the limit of an emitted item. A job that combines several inputs does not inherit it.
-    pub(crate) fn is_origin(key: &str, level: u16) -> bool {
+    #[doc(hidden)]
+    pub fn is_origin(key: &str, level: u16) -> bool {
         level >= 2 && [Self::INPUT, Self::INPUT_ROOT].contains(&key)
     }
 

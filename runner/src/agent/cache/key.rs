@@ -1,0 +1,244 @@
+//! The two halves of a key in the cache. Workers and forecasts compute them with this code.
+
+use crate::agent::files::output_paths;
+use crate::agent::planted::Bug;
+use crate::agent::scripts::{Lookup, Snapshot};
+use crate::agent::{Config, JobExecutor, StdoutUse};
+use quorate_core::planted::is_active;
+use quorate_core::text::hex;
+use quorate_core::types::Name;
+use quorate_work_queue::internal::{Source, expand, is_value_or_command_result};
+use quorate_work_queue::machine::{Item, Stage};
+use quorate_work_queue::{BlobError, Blobs};
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::sync::Arc;
+
+/// A hash of a sequence of fields, which has 128 bits.
+#[derive(Default)]
+struct Fields(Sha256);
+
+impl Fields {
+    /// Adds a field, unless the planted bug omits it.
+    fn push(&mut self, bug: Bug, field: impl AsRef<[u8]>) {
+        if !is_active(bug) {
+            self.0.update((field.as_ref().len() as u64).to_le_bytes());
+            self.0.update(field.as_ref());
+        }
+    }
+
+    fn pair(&mut self, bug: Bug, name: &[u8], value: &[u8]) {
+        self.push(bug, name);
+        self.push(bug, value);
+    }
+
+    fn finish(self) -> String {
+        hex(&self.0.finalize()[..16])
+    }
+}
+
+/// A part of a recipe. Stored recipes have this order, so a new part belongs at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::agent) enum Part {
+    Command,
+    Rules,
+    Scripts,
+    Programs,
+    Files,
+    Params,
+    Variables,
+    Options,
+    Image,
+}
+
+/// The reason for a miss if a [`Part`] differs.
+const CHANGES: [&str; 9] = [
+    "the command has changed",
+    "the kind or a rule of the stage has changed",
+    "a script has changed",
+    "a program has changed",
+    "a declared file has changed",
+    "a parameter has changed",
+    "a variable has changed",
+    "an option of the worker has changed",
+    "the image has changed",
+];
+
+/// What all jobs of a stage have in common. Each part has its own hash, so that a miss can be explained.
+#[derive(Clone, Debug, Default)]
+pub(in crate::agent) struct Recipe([String; CHANGES.len()]);
+
+/// Returns the parameters of a stage in a run with these overrides.
+pub(in crate::agent) fn params(
+    stage: &Stage,
+    overrides: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let declared = stage.params.iter();
+    declared
+        .map(|(name, default)| (name.clone(), overrides.get(name).unwrap_or(default).clone()))
+        .collect()
+}
+
+impl Recipe {
+    /// Returns a recipe that still lacks its scripts and its image. The command is the one in `config`, and never that of the stored `stage`.
+    pub(in crate::agent) fn new(
+        pipeline: &Name,
+        stage: &Stage,
+        params: &BTreeMap<String, String>,
+        config: &Config,
+    ) -> Self {
+        let mut parts: [Fields; CHANGES.len()] = Default::default();
+        let rules = serde_json::json!([stage.kind, stage.drop_exit_code, stage.emits, stage.by]);
+        parts[Part::Rules as usize].push(Bug::Kind, rules.to_string());
+        for (path, file) in &stage.stored_files {
+            parts[Part::Files as usize].pair(Bug::Files, path.as_bytes(), file.sha256.as_bytes());
+        }
+        for (name, value) in params {
+            parts[Part::Params as usize].pair(Bug::Params, name.as_bytes(), value.as_bytes());
+        }
+        match &config.task {
+            JobExecutor::Http(url) => parts[Part::Command as usize].push(Bug::Command, url),
+            JobExecutor::Command(argv) => {
+                for word in argv {
+                    parts[Part::Command as usize].push(Bug::Command, word.as_encoded_bytes());
+                }
+                let options = [
+                    config.stdout == Some(StdoutUse::Result),
+                    config.fetch_children && stage.kind.combines(),
+                ];
+                parts[Part::Options as usize].push(Bug::Options, options.map(u8::from));
+                parts[Part::Variables as usize] = variables(pipeline, stage, config);
+            }
+        }
+        Self(parts.map(Fields::finish))
+    }
+
+    pub(in crate::agent) fn with(&self, snapshot: &Snapshot, digest: &str) -> Self {
+        let (mut scripts, mut programs) = (Fields::default(), Fields::default());
+        for (script, _, content) in snapshot {
+            let (word, content) = (script.word.as_bytes(), content.as_bytes());
+            match script.lookup {
+                Lookup::Environment => programs.pair(Bug::Programs, word, content),
+                _ => scripts.pair(Bug::Scripts, word, content),
+            }
+        }
+        let mut recipe = self.clone();
+        recipe.0[Part::Scripts as usize] = scripts.finish();
+        recipe.0[Part::Programs as usize] = programs.finish();
+        let mut image = Fields::default();
+        image.push(Bug::Image, digest);
+        recipe.0[Part::Image as usize] = image.finish();
+        recipe
+    }
+
+    /// Returns this recipe with some parts from the text of another one.
+    pub(in crate::agent) fn adopt(&self, parts: &[Part], other: &str) -> Self {
+        let mut recipe = self.clone();
+        for part in parts {
+            let hash = other.split('.').nth(*part as usize).unwrap_or_default();
+            hash.clone_into(&mut recipe.0[*part as usize]);
+        }
+        recipe
+    }
+
+    /// Describes the first difference from the text of another recipe.
+    pub(in crate::agent) fn change_from(&self, other: &str) -> &'static str {
+        let first = self
+            .0
+            .iter()
+            .zip(other.split('.'))
+            .position(|(own, other)| own != other);
+        CHANGES[first.unwrap_or(0)]
+    }
+
+    pub(in crate::agent) fn text(&self) -> Arc<str> {
+        self.0.join(".").into()
+    }
+}
+
+/// Hashes the variables of a command. The inherited `PATH`, `HOME` and `TMPDIR` only describe the host.
+fn variables(pipeline: &Name, stage: &Stage, config: &Config) -> Fields {
+    let mut all = BTreeMap::<OsString, OsString>::new();
+    let lang = std::env::var_os("LANG").filter(|_| stage.image.is_none());
+    all.extend(lang.map(|value| (OsString::from("LANG"), value)));
+    all.extend(config.env.iter().cloned());
+    let mut fields = Fields::default();
+    // A value can be a secret. With this salt, the hashes do not reveal that two pipelines share it.
+    fields.push(Bug::Variables, pipeline.as_str());
+    for (name, value) in all {
+        fields.pair(
+            Bug::Variables,
+            name.as_encoded_bytes(),
+            value.as_encoded_bytes(),
+        );
+    }
+    fields
+}
+
+/// The hash of what one job receives.
+pub(in crate::agent) struct ItemHash(Fields);
+
+impl ItemHash {
+    /// Begins with the item of the job itself. This expands its inputs, and reads those that have no hash. The job must fetch the
+    /// changed references, which verifies that it receives the same contents.
+    pub(in crate::agent) async fn new(
+        stage: &Name,
+        item: &mut Item,
+        blobs: Option<&Blobs>,
+    ) -> Result<Self, BlobError> {
+        let mut files = expand(blobs, item.inputs.clone()).await?;
+        for file in &mut files {
+            if file.sha256.is_empty() {
+                let blobs = blobs.ok_or(BlobError::NoStore)?;
+                let content = blobs.read(&file.uri).await?;
+                let found = Source::new(content.stream, None).finish(&file.uri).await?;
+                file.sha256 = found.sha256;
+            }
+        }
+        item.inputs = files;
+        let mut hash = Self(Fields::default());
+        hash.0.push(Bug::StageName, stage.as_str());
+        hash.push(item);
+        Ok(hash)
+    }
+
+    /// Adds the next item of a join or reduce job. Returns false if one of its files has no hash, so that the job has no key.
+    pub(in crate::agent) async fn combine(
+        &mut self,
+        mut item: Item,
+        blobs: Option<&Blobs>,
+    ) -> Result<bool, BlobError> {
+        item.inputs = expand(blobs, std::mem::take(&mut item.inputs)).await?;
+        if !is_active(Bug::CombinedItems) {
+            self.push(&item);
+        }
+        Ok(item.inputs.iter().all(|file| !file.sha256.is_empty()))
+    }
+
+    fn push(&mut self, item: &Item) {
+        let fields = &mut self.0;
+        fields.push(Bug::Payload, &item.payload[..]);
+        fields.push(Bug::JsonFlag, [u8::from(item.payload_is_json)]);
+        // The root depends on the other inputs of the run, and no command receives it.
+        let mut labels = Vec::from_iter(item.labels.iter().filter(|it| *it.0 != *Item::INPUT_ROOT));
+        labels.sort();
+        fields.push(Bug::Labels, labels.len().to_string());
+        for (key, value) in labels {
+            fields.pair(Bug::Labels, key.as_bytes(), value.as_bytes());
+        }
+        fields.push(Bug::InputPaths, item.inputs.len().to_string());
+        for (file, path) in item.inputs.iter().zip(output_paths(&item.inputs, None)) {
+            fields.push(Bug::InputPaths, path);
+            fields.push(
+                Bug::InputPaths,
+                [u8::from(is_value_or_command_result(file))],
+            );
+            fields.push(Bug::InputContents, file.sha256.as_bytes());
+        }
+    }
+
+    pub(in crate::agent) fn finish(self) -> Arc<str> {
+        self.0.finish().into()
+    }
+}

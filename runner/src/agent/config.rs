@@ -1,0 +1,155 @@
+//! The configuration of an agent.
+
+use super::{DisplayMode, Helper, OutputObserver, User};
+use quorate_work_queue::service::ClusterInfo;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How the agent runs a job.
+#[derive(Clone, Debug)]
+pub enum JobExecutor {
+    /// Runs this argument vector.
+    Command(Vec<OsString>),
+    /// Posts the payload to this endpoint: `http://localhost:PORT/PATH`. 2xx completes the job with the body as the
+    /// result, 429 and 503 return it to the queue, other 4xx make it dead, and everything else is a failed attempt.
+    Http(String),
+}
+
+/// How the agent uses the standard output of a command. By default, it is combined with standard error in the log of the attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StdoutUse {
+    /// The output becomes the result of the job, unless the command writes `result.json`. Text that is not JSON becomes a JSON
+    /// string.
+    Result,
+    /// The output goes to the standard output of the agent, and therefore to the log of its container.
+    Log,
+}
+
+/// Configuration of an agent.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Name of the queue.
+    pub queue: String,
+    /// Name of the worker in lists and attempts.
+    pub worker: String,
+    /// How jobs are run.
+    pub task: JobExecutor,
+    /// Maximum number of concurrent jobs.
+    pub slots: usize,
+    /// The resources of the worker.
+    pub provides: quorate_work_queue::Resources,
+    /// Duration of leases, instead of the queue's setting.
+    pub lease: Option<Duration>,
+    /// Parent of the directories of all attempts. It must belong to this user, and no other user may write to it. It is
+    /// created if it does not exist.
+    pub work_dir: PathBuf,
+    /// Variables that the command receives in addition to `PATH`, `HOME`, `LANG` and `TMPDIR`.
+    pub env: Vec<(OsString, OsString)>,
+    /// The user as whom commands run, instead of the user of this process.
+    pub user: Option<User>,
+    /// URL of the blob store, as for [`Blobs::open`](quorate_work_queue::Blobs::open). Without one, jobs can have neither inputs nor outputs.
+    pub blobs: Option<String>,
+    /// Whether the command of a join job finds the children's files in `WORK_INPUT_DIR`, as `INDEX-NAME`.
+    pub fetch_children: bool,
+    /// How the standard output of commands is used.
+    pub stdout: Option<StdoutUse>,
+    /// Receives a copy of the output of commands. With [`StdoutUse::Log`], it replaces the standard output of the agent.
+    pub output: Option<Arc<dyn OutputObserver>>,
+    /// JSON pointer (RFC 6901) to the total number of frames in the payload, for the progress of ffmpeg.
+    pub progress_total: Option<String>,
+    /// The time limit of a shutdown. Running jobs get at least half of it to finish.
+    pub drain: Duration,
+    /// The time between SIGTERM and SIGKILL. During a shutdown, it is at most a quarter of `drain`.
+    pub grace: Duration,
+    /// How the agent displays its jobs.
+    pub display: DisplayMode,
+    /// Command that starts the supervisor. `None` starts the `quorate-exec` of this version next to the current program, or
+    /// else the current program.
+    pub helper: Option<Helper>,
+    /// The channel on which the agent reports whether it is connected to its queue.
+    pub status: watch::Sender<ClusterInfo>,
+}
+
+impl Config {
+    /// Returns the default configuration: one slot, the queue's lease duration, 30 s for a shutdown, and 5 s between
+    /// SIGTERM and SIGKILL.
+    pub fn new(queue: impl Into<String>, task: JobExecutor) -> Self {
+        Self {
+            queue: queue.into(),
+            worker: quorate_work_queue::internal::default_name(),
+            task,
+            slots: 1,
+            provides: quorate_work_queue::Resources::new(),
+            lease: None,
+            work_dir: super::workdir::default_path(
+                &std::env::temp_dir(),
+                rustix::process::geteuid().as_raw(),
+            ),
+            env: Vec::new(),
+            user: None,
+            blobs: None,
+            fetch_children: true,
+            stdout: None,
+            output: None,
+            progress_total: None,
+            drain: Duration::from_secs(30),
+            grace: Duration::from_secs(5),
+            display: DisplayMode::default(),
+            helper: None,
+            status: watch::Sender::default(),
+        }
+    }
+}
+
+/// The time that is reserved after SIGKILL for saving the last checkpoint.
+pub(super) const STOP_MARGIN: Duration = Duration::from_secs(3);
+
+/// How the time of a shutdown is divided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ShutdownTimes {
+    /// Running jobs can finish within this time.
+    pub(super) drain: Duration,
+    /// The time between SIGTERM and SIGKILL for jobs that still run after `drain`.
+    pub(super) grace: Duration,
+}
+
+impl ShutdownTimes {
+    /// Reserves [`STOP_MARGIN`] for the last checkpoints, and the configured grace period, but at most a quarter of the time for
+    /// each. Running jobs get the rest, which is at least half.
+    pub(super) fn new(config: &Config) -> Self {
+        let quarter = config.drain / 4;
+        let grace = config.grace.min(quarter);
+        let drain = config.drain - grace - STOP_MARGIN.min(quarter);
+        Self { drain, grace }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_jobs_can_finish_within_at_least_half_of_the_time_of_a_shutdown() {
+        let seconds = Duration::from_secs;
+        for (total, grace, drain, kill) in
+            [(8, 5, 4, 2), (30, 5, 22, 5), (8, 60, 4, 2), (0, 5, 0, 0)]
+        {
+            let config = Config {
+                drain: seconds(total),
+                grace: seconds(grace),
+                ..Config::new("q", JobExecutor::Command(Vec::new()))
+            };
+            let times = ShutdownTimes::new(&config);
+            assert_eq!(
+                times,
+                ShutdownTimes {
+                    drain: seconds(drain),
+                    grace: seconds(kill)
+                }
+            );
+        }
+    }
+}

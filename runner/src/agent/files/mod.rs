@@ -1,0 +1,38 @@
+//! The input and output files of an attempt.
+
+mod inputs;
+mod layout;
+mod local;
+mod outputs;
+
+pub(super) use inputs::{fetch, fetch_all, fetch_inputs};
+pub use inputs::{output_names, output_paths};
+pub(super) use layout::Layout;
+pub use layout::is_flattened;
+pub(super) use local::{LocalFile, list, open, read};
+pub(super) use outputs::{
+    CAPTURED_BYTES_MAX, add_result, add_stdout, is_json, minified, prefix, store_folder,
+};
+
+use quorate_work_queue::internal::disk_hint;
+use quorate_work_queue::machine::Failure;
+use std::io;
+
+/// The character with which some programs begin a text file.
+pub(super) const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// Adds the name of the agent's setting to a failure of the library to load a payload.
+pub(super) fn name_blob_setting(failure: Failure) -> Failure {
+    Failure {
+        error: format!("{} (QUORATE_BLOBS)", failure.error).into(),
+        ..failure
+    }
+}
+
+/// Returns the failure of an attempt whose local file cannot be read or written.
+pub(crate) fn io_failure(name: &str) -> impl FnOnce(io::Error) -> Failure {
+    move |error| {
+        let hint = disk_hint(&error);
+        Failure::new(format!("{name}: {error}{hint}"))
+    }
+}

@@ -1,0 +1,378 @@
+//! The containers in which the attempts of a command run. The supervisor of each attempt removes its container.
+
+use super::Image;
+use super::engine::{CALL_MAX, Engine, failed, message};
+use crate::agent::declared;
+use crate::agent::setup::Setup;
+use quorate_core::error::Error;
+use quorate_core::supervisor::container::{Container, ContainerEnd};
+use quorate_core::supervisor::{Isolation, Supervised};
+use quorate_core::types::MonoInstant;
+use quorate_core::{clock, lock};
+use quorate_work_queue::machine::{Failure, RunId, StageResources};
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The label with the directory that the workers of a user share.
+const LABEL: &str = "dev.quorate.work-dir";
+/// The name of a container is this, and then the path of its directory below the shared one, with `--` for the slash.
+const PREFIX: &str = "quorate-";
+/// The file in the directory of the agent that has the variables of its command.
+const ENV_FILE: &str = "variables";
+/// The engines refuse a line of 64 KiB in that file.
+const LINE_BYTES_MAX: usize = 60_000;
+
+const OPTIONS: [&str; 9] = [
+    // As process 1, a command would ignore SIGTERM.
+    "--init",
+    "--env=TINI_KILL_PROCESS_GROUP=1",
+    "--entrypoint=",
+    "--pull=never",
+    "--log-driver=none",
+    "--no-healthcheck",
+    // After a SIGTERM from an engine that stops, a command might exit with 0 and half a result.
+    "--stop-timeout=0",
+    // SELinux, or an engine that maps its users, would deny access to the directory of the attempt.
+    "--security-opt=label=disable",
+    "--userns=host",
+];
+
+#[derive(Debug)]
+pub(in crate::agent) struct Containers {
+    engine: Arc<Engine>,
+    reference: String,
+    pub(super) resources: StageResources,
+    /// The image, and the run for which it was looked up.
+    last: tokio::sync::Mutex<Option<(Option<RunId>, Image)>>,
+    /// Whether the engine has failed since the last [`Containers::recover`].
+    has_failed: AtomicBool,
+}
+
+/// The devices of one attempt, which are free again on drop.
+#[derive(Debug)]
+pub(in crate::agent) struct Gpus(Arc<Engine>, Vec<u32>);
+
+impl Drop for Gpus {
+    fn drop(&mut self) {
+        lock(&self.0.gpus).retain(|index| !self.1.contains(index));
+    }
+}
+
+impl Containers {
+    pub(super) fn new(engine: Arc<Engine>, reference: &str, resources: StageResources) -> Self {
+        Self {
+            engine,
+            reference: reference.to_owned(),
+            resources,
+            last: tokio::sync::Mutex::default(),
+            has_failed: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns how many attempts fit into the engine's host, but at least one.
+    pub(in crate::agent) fn slots_max(&self) -> usize {
+        let by_cpu = self
+            .resources
+            .millicpus()
+            .and_then(|it| self.engine.millicpus.checked_div(it));
+        let by_memory = self
+            .resources
+            .memory_bytes()
+            .and_then(|it| self.engine.memory_bytes.checked_div(it));
+        let slots = by_cpu.into_iter().chain(by_memory).min();
+        slots
+            .and_then(|it| it.max(1).try_into().ok())
+            .unwrap_or(usize::MAX)
+    }
+
+    /// Returns the image for a job. Each run looks it up again, because its tag may have been rebuilt.
+    pub(in crate::agent) async fn image(&self, run: Option<RunId>) -> Result<Image, Error> {
+        let mut last = self.last.lock().await;
+        if let Some((_, image)) = last.as_ref().filter(|it| it.0 == run) {
+            return Ok(image.clone());
+        }
+        let mut image = self.engine.fetch(&self.reference).await?;
+        if run.is_none() {
+            image.id.clone_from(&self.reference);
+        }
+        *last = Some((run, image.clone()));
+        Ok(image)
+    }
+
+    /// Fetches the image, and fails if no container could start.
+    pub(in crate::agent) async fn prepare(&self, setup: &Setup) -> Result<(), Error> {
+        let dir = setup.dir.path();
+        if dir.to_str().is_none() {
+            return Err(Error::invalid(format!(
+                "a container cannot mount {}, because the path is not UTF-8; use another directory",
+                dir.display()
+            )));
+        }
+        if setup.config.user.is_some() && self.engine.is_rootless {
+            return Err(Error::invalid(
+                "a rootless engine runs commands only as its own user; leave out --user",
+            ));
+        }
+        let image = self.image(None).await?;
+        self.remove_leftovers(setup).await?;
+        let unusable = |error: io::Error| Error::invalid(format!("{}: {error}", dir.display()));
+        let lines =
+            String::from_iter(variables(setup).filter_map(|(name, value)| line(name, value)));
+        let file = setup.dir.dir.create_file(ENV_FILE);
+        file.and_then(|mut file| file.write_all(lines.as_bytes()))
+            .map_err(unusable)?;
+        let limits = self.limits(&self.take_gpus());
+        if !lock(&self.engine.probed).insert((image.content.clone(), limits)) {
+            return Ok(());
+        }
+        let (end, output) = self.probe(setup, &image).await.map_err(unusable)?;
+        if end != Some(ContainerEnd::Exited) {
+            return Err(Error::invalid(format!(
+                "the container engine failed to start {}; it needs the resources of the command, and access to the work directory ({})",
+                self.reference,
+                message(&output)
+            )));
+        }
+        // An engine only warns if the kernel cannot enforce a limit.
+        for warning in output
+            .lines()
+            .filter(|it| it.contains("imit") && !it.contains("without swap"))
+        {
+            tracing::warn!(image = self.reference, "{warning}");
+        }
+        Ok(())
+    }
+
+    /// Starts a container like that of a job. Its program does not exist, so nothing of the image runs.
+    async fn probe(
+        &self,
+        setup: &Setup,
+        image: &Image,
+    ) -> io::Result<(Option<ContainerEnd>, String)> {
+        let (dir, deadline) = (setup.dir.path().join("probe"), clock::boottime() + CALL_MAX);
+        let probe = setup.dir.dir.create_dir("probe")?;
+        probe.make_searchable()?;
+        let argv = [dir.join("none").into_os_string()];
+        let (mut command, container, _gpus) =
+            self.command(setup, &dir, (image, &argv), Vec::new(), deadline);
+        command
+            .stdout(Stdio::null())
+            .stderr(probe.create_file("output")?);
+        let mut running = Supervised::start_in(Some(container), command).await?;
+        running.wait(|| deadline).await?;
+        let output = std::fs::read(dir.join("output"))?;
+        Ok((
+            running.container_end(),
+            String::from_utf8_lossy(&output).into_owned(),
+        ))
+    }
+
+    /// Returns the failure of an attempt whose engine has failed with this output.
+    pub(in crate::agent) fn failure(output: &str) -> Failure {
+        // The output of the command precedes that of the engine, which may have printed nothing.
+        let last = output.lines().map(message).rfind(|it| !it.is_empty());
+        let reason = last.filter(|it| {
+            ["error", "docker", "podman"]
+                .iter()
+                .any(|word| it.to_lowercase().contains(word))
+        });
+        super::engine_failure(failed(
+            reason.as_deref().unwrap_or("it has lost the container"),
+        ))
+    }
+
+    /// Whether the kernel has killed a process of the container in `dir`. Podman 4 tells this only by an empty file.
+    pub(in crate::agent) fn has_memory_mark(&self, dir: &Path) -> bool {
+        self.engine.is_podman
+            && dir
+                .join("oom")
+                .symlink_metadata()
+                .is_ok_and(|it| it.len() == 0)
+    }
+
+    /// Whether the first process of a container reports that it cannot start the command. That of Podman then exits
+    /// with 1, which would make a filter drop its item.
+    pub(in crate::agent) fn is_start_error(output: &str) -> bool {
+        let last = output.lines().last().unwrap_or_default();
+        last.starts_with("[FATAL tini ") || last.starts_with("ERROR (catatonit:")
+    }
+
+    pub(in crate::agent) fn note_failure(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    /// After a failure, removes the containers that the engine has kept, and forgets the image, which may have been deleted.
+    pub(in crate::agent) async fn recover(&self, setup: &Setup) -> Result<(), Error> {
+        if self.has_failed.swap(false, Ordering::Relaxed) {
+            *self.last.lock().await = None;
+            self.remove_leftovers(setup)
+                .await
+                .inspect_err(|_| self.note_failure())?;
+        }
+        Ok(())
+    }
+
+    /// Removes the containers whose attempts have no directory anymore. The start of an agent removes those of dead agents.
+    async fn remove_leftovers(&self, setup: &Setup) -> Result<(), Error> {
+        let shared = shared_dir(setup);
+        let filter = format!("--filter=label={}", label(shared));
+        let names = self
+            .engine
+            .call(&["ps", "--all", "--format={{.Names}}", &filter])
+            .await;
+        for name in names.map_err(|it| failed(&it))?.lines() {
+            let dir = name
+                .strip_prefix(PREFIX)
+                .map(|it| shared.join(it.replace("--", "/")));
+            if dir.is_some_and(|it| matches!(it.try_exists(), Ok(false)))
+                && let Err(error) = self
+                    .engine
+                    .call(&["rm", "--force", "--volumes", name])
+                    .await
+            {
+                tracing::warn!(container = name, %error, "the container of an ended attempt was not removed");
+            }
+        }
+        Ok(())
+    }
+
+    /// Prepares the supervisor for a container in `dir`. `env` has the variables of the job.
+    pub(in crate::agent) fn command(
+        &self,
+        setup: &Setup,
+        dir: &Path,
+        (image, argv): (&Image, &[OsString]),
+        mut env: Vec<(OsString, OsString)>,
+        deadline: MonoInstant,
+    ) -> (tokio::process::Command, Container, Gpus) {
+        let (shared, gpus) = (shared_dir(setup), self.take_gpus());
+        let path = dir.strip_prefix(shared).unwrap_or(dir).to_string_lossy();
+        let container = Container {
+            engine: self.engine.program.clone().into(),
+            name: format!("{PREFIX}{}", path.replace('/', "--")),
+        };
+        let (uid, gid) = match &setup.config.user {
+            _ if self.engine.is_rootless => (0, 0),
+            Some(user) => (user.uid, user.gid),
+            None => (
+                rustix::process::geteuid().as_raw(),
+                rustix::process::getegid().as_raw(),
+            ),
+        };
+        let mut args = vec![
+            "run".to_owned(),
+            format!("--name={}", container.name),
+            format!("--label={}", label(shared)),
+            format!("--user={uid}:{gid}"),
+            format!("--workdir={}", dir.display()),
+            // Podman splits this path at commas, so it is relative.
+            format!("--env-file=../{ENV_FILE}"),
+            mount(dir.as_os_str()),
+        ];
+        args.extend(OPTIONS.map(str::to_owned));
+        args.extend(self.limits(&gpus));
+        let files = env.iter().find(|it| it.0 == declared::VARIABLE);
+        args.extend(files.map(|it| mount(&it.1) + ",readonly"));
+        // All users can read the arguments of a process, so the client takes the values from its environment.
+        let unwritten = variables(setup).filter(|(name, value)| line(name, value).is_none());
+        env.splice(
+            ..0,
+            unwritten.map(|(name, value)| (name.clone(), value.clone())),
+        );
+        args.extend(
+            env.iter()
+                .map(|it| format!("--env={}", it.0.to_string_lossy())),
+        );
+        args.push(image.id.clone());
+
+        let mut all = vec![container.engine.clone()];
+        all.extend(
+            args.into_iter()
+                .map(OsString::from)
+                .chain(argv.iter().cloned()),
+        );
+        let mut command =
+            setup
+                .helper
+                .command_in(Some(&container), &all, deadline, Isolation::Isolated);
+        // Podman would pass the worker's proxies to the command, with their passwords.
+        let is_passed = |name: &OsStr| {
+            self.engine.is_podman
+                && name
+                    .to_ascii_lowercase()
+                    .as_encoded_bytes()
+                    .ends_with(b"_proxy")
+        };
+        let own = std::env::vars_os().filter(|it| !is_passed(&it.0));
+        command.current_dir(dir).envs(own).envs(env);
+        (command, container, gpus)
+    }
+
+    /// The queue leases no more jobs than the worker has devices for, so the lowest free indexes exist.
+    fn take_gpus(&self) -> Gpus {
+        let mut used = lock(&self.engine.gpus);
+        let free = (0..).filter(|index| used.insert(*index));
+        let taken = free
+            .take(self.resources.gpu.unwrap_or(0) as usize)
+            .collect();
+        Gpus(Arc::clone(&self.engine), taken)
+    }
+
+    fn limits(&self, gpus: &Gpus) -> Vec<String> {
+        let mut args = Vec::new();
+        // Docker refuses more processors than its host has.
+        if let Some(milli) = self
+            .resources
+            .millicpus()
+            .filter(|it| *it <= self.engine.millicpus)
+        {
+            args.push(format!("--cpus={}.{:03}", milli / 1_000, milli % 1_000));
+        }
+        if let Some(bytes) = self.resources.memory_bytes() {
+            args.extend(["memory", "memory-swap"].map(|it| format!("--{it}={bytes}")));
+        }
+        let devices = Vec::from_iter(gpus.1.iter().map(u32::to_string));
+        if self.engine.is_podman {
+            args.extend(
+                devices
+                    .iter()
+                    .map(|it| format!("--device=nvidia.com/gpu={it}")),
+            );
+        } else if !devices.is_empty() {
+            args.push(format!("--gpus=\"device={}\"", devices.join(",")));
+        }
+        args
+    }
+}
+
+fn shared_dir(setup: &Setup) -> &Path {
+    setup.dir.path().parent().unwrap_or(Path::new("/"))
+}
+
+/// Podman reads a filter as CSV, so the label has no commas and quotes.
+fn label(dir: &Path) -> String {
+    let dir = dir.to_string_lossy().replace('%', "%25");
+    format!("{LABEL}={}", dir.replace(',', "%2C").replace('"', "%22"))
+}
+
+/// Returns the option that gives a directory the same path in the container. Its value is a line of CSV.
+fn mount(dir: &OsStr) -> String {
+    let dir = dir.to_string_lossy().replace('"', "\"\"");
+    format!("--mount=type=bind,\"source={dir}\",\"target={dir}\"")
+}
+
+/// Returns the last value of each variable of the command.
+fn variables(setup: &Setup) -> impl Iterator<Item = (&OsString, &OsString)> {
+    BTreeMap::from_iter(setup.env.iter().map(|(name, value)| (name, value))).into_iter()
+}
+
+/// Returns the line of a variable in [`ENV_FILE`], if it can have one. There, `PATH` or `HOME` has no effect on the client.
+fn line(name: &OsStr, value: &OsStr) -> Option<String> {
+    let line = format!("{}={}", name.to_str()?, value.to_str()?);
+    (line.len() < LINE_BYTES_MAX && !line.contains(['\n', '\r'])).then(|| line + "\n")
+}

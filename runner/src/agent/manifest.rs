@@ -1,0 +1,265 @@
+//! A *manifest* has one JSON line for each child of a batch, or each item of a pipeline, that a job combines.
+
+use super::files::{self, io_failure};
+use super::workdir::{AttemptDir, MANIFEST};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use quorate_core::error::{Code, Error};
+use quorate_work_queue::internal::{is_value_or_command_result, load_failure};
+use quorate_work_queue::machine::{
+    Answer, BatchId, Blob, Failure, Item, JobId, Lease, Query, State,
+};
+use quorate_work_queue::service::with_timeout;
+use quorate_work_queue::{Blobs, Queue};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, Write};
+use std::pin::pin;
+use std::time::Duration;
+
+/// Number of children that are read at a time.
+const PAGE: u32 = 500;
+/// The time limit for one page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Number of items whose files are fetched at the same time, which hides the latency of a bucket.
+const DOWNLOADS_MAX: usize = 8;
+/// Maximum size of the manifest for an endpoint, which is in memory during the request.
+const BODY_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Serialize)]
+struct ChildLine<'a> {
+    index: u32,
+    job_id: JobId,
+    state: State,
+    attempts: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result_base64: Option<String>,
+    outputs: Vec<ListedFile>,
+}
+
+#[derive(Serialize)]
+struct ItemLine<'a> {
+    index: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_base64: Option<String>,
+    inputs: Vec<ListedFile>,
+    labels: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> ItemLine<'a> {
+    fn new(index: u32, item: &'a Item, inputs: Vec<ListedFile>) -> Self {
+        let (payload, payload_base64) = json_or_base64(&item.payload, item.payload_is_json);
+        let labels = item.labels.iter().map(|(key, value)| (&**key, &**value));
+        Self {
+            index,
+            payload,
+            payload_base64,
+            inputs,
+            labels: labels.collect(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct ListedFile {
+    #[serde(flatten)]
+    blob: Blob,
+    /// The file in `WORK_INPUT_DIR` that contains the blob.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<String>,
+}
+
+/// Returns the failure for a query. Lost data makes the job dead, because these attempts do not count and none can succeed.
+pub(super) fn read_failure(problem: &str, error: &Error) -> Failure {
+    Failure {
+        retry: error.code != Code::DataLost,
+        ..Failure::new(format!("{problem}: {error}"))
+    }
+}
+
+/// Writes the manifest of the join job of a batch. If `blobs` is given, also fetches the children's outputs.
+pub(super) async fn fetch_children(
+    queue: &Queue,
+    batch: BatchId,
+    dir: &AttemptDir,
+    blobs: Option<&Blobs>,
+) -> Result<(), Failure> {
+    let mut manifest = create(dir, MANIFEST)?;
+    let (service, caller) = (queue.service(), with_timeout(PAGE_TIMEOUT));
+    let to = blobs.map(|blobs| (blobs, dir));
+    let mut from = None;
+    loop {
+        let query = Query::BatchResults {
+            batch,
+            from,
+            limit: PAGE,
+        };
+        let page = service.query(&caller, query).await;
+        let (children, next) = page.and_then(Answer::results).map_err(|error| {
+            read_failure(&format!("the manifest of {batch} cannot be read"), &error)
+        })?;
+        for child in &children {
+            let (result, result_base64) = match &child.result {
+                Some(result) => json_or_base64(result, child.result_is_json),
+                None => (None, None),
+            };
+            let line = ChildLine {
+                index: child.index,
+                job_id: child.job,
+                state: child.state,
+                attempts: child.attempts,
+                result,
+                result_base64,
+                outputs: list_files(queue, &child.outputs, child.index, to).await?,
+            };
+            write_line(&mut manifest, &line).map_err(io_failure(MANIFEST))?;
+        }
+        if next.is_none() {
+            return manifest.flush().map_err(io_failure(MANIFEST));
+        }
+        from = next;
+    }
+}
+
+/// Writes the manifest of a job of a join or reduce stage, and one payload per line to its item file. If `blobs` is given, also
+/// fetches the files of the items.
+pub(super) async fn fetch_items(
+    queue: &Queue,
+    lease: &Lease,
+    dir: &AttemptDir,
+    blobs: Option<&Blobs>,
+) -> Result<(), Failure> {
+    let (mut manifest, mut payloads) = (create(dir, MANIFEST)?, create(dir, dir.item)?);
+    let to = blobs.map(|blobs| (blobs, dir));
+    let mut groups = pin!(items(queue, lease).try_chunks(DOWNLOADS_MAX));
+    while let Some(group) = groups.try_next().await.map_err(|error| error.1)? {
+        let mut downloads = Vec::with_capacity(group.len());
+        for (index, item) in &group {
+            downloads.push(list_files(queue, &item.inputs, *index, to));
+        }
+        for ((index, item), inputs) in group.iter().zip(try_join_all(downloads).await?) {
+            write_line(&mut manifest, &ItemLine::new(*index, item, inputs))
+                .and_then(|()| payloads.write_all(&item.payload))
+                .and_then(|()| writeln!(payloads))
+                .map_err(io_failure(MANIFEST))?;
+        }
+    }
+    let flushed = manifest.flush().and(payloads.flush());
+    flushed.map_err(io_failure(MANIFEST))
+}
+
+/// Returns the manifest of such a job for an endpoint. It also contains the large payloads, because an endpoint receives no files.
+pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure> {
+    let too_large = || {
+        Failure::dead(format!(
+            "the manifest has more than {BODY_BYTES_MAX} bytes; use a command, or a reduce stage"
+        ))
+    };
+    let (mut items, mut manifest) = (Box::pin(items(queue, lease)), Vec::new());
+    while let Some((index, mut item)) = items.try_next().await? {
+        if item.payload.is_empty() {
+            // A payload that cannot fit is not loaded, because it could exhaust the memory of the worker.
+            let payload = item
+                .inputs
+                .iter()
+                .rfind(|file| is_value_or_command_result(file));
+            if payload.is_some_and(|file| file.size > (BODY_BYTES_MAX - manifest.len()) as u64) {
+                return Err(too_large());
+            }
+            let loaded = queue.load_item(&mut item).await.map_err(load_failure);
+            loaded.map_err(files::name_blob_setting)?;
+            if files::is_json(&item.payload) {
+                (item.payload, item.payload_is_json) = (files::minified(&item.payload), true);
+            }
+        }
+        let inputs = list_files(queue, &item.inputs, index, None).await?;
+        let line = ItemLine::new(index, &item, inputs);
+        if write_line(&mut manifest, &line).is_err() || manifest.len() > BODY_BYTES_MAX {
+            return Err(too_large());
+        }
+    }
+    Ok(manifest.into())
+}
+
+/// Returns the items that a job combines, with their indexes. Their JSON has no line breaks.
+fn items(
+    queue: &Queue,
+    lease: &Lease,
+) -> impl Stream<Item = Result<(u32, Item), Failure>> + Send + use<> {
+    let items = queue.job_items(lease.job).zip(futures::stream::iter(0..));
+    let hides_root = super::stage::is_edition_2(lease);
+    items.map(move |(view, index)| {
+        let unreadable = |error: Error| read_failure("cannot read the items", &error).uncounted();
+        let mut item = view.map_err(unreadable)?.item;
+        // The key in the cache does not cover this label.
+        item.labels
+            .retain(|label| !hides_root || *label.0 != *Item::INPUT_ROOT);
+        if item.payload_is_json {
+            item.payload = files::minified(&item.payload);
+        }
+        Ok((index, item))
+    })
+}
+
+/// Lists the files of a line. If `to` is given, also fetches them to that directory as `INDEX-NAME`.
+async fn list_files(
+    queue: &Queue,
+    files: &[Blob],
+    index: u32,
+    to: Option<(&Blobs, &AttemptDir)>,
+) -> Result<Vec<ListedFile>, Failure> {
+    let files = queue.expand_files(files.to_vec()).await;
+    let files = files
+        .map_err(load_failure)
+        .map_err(files::name_blob_setting)?;
+    let mut paths = Vec::new();
+    if let Some((blobs, dir)) = to {
+        for path in files::fetch_all(blobs, &files, Some(index), &dir.dir).await? {
+            paths.push(dir.path().join(path).to_string_lossy().into_owned());
+        }
+    }
+    let mut paths = paths.into_iter();
+    let listed = files.into_iter().map(|blob| ListedFile {
+        blob,
+        path: paths.next(),
+    });
+    Ok(listed.collect())
+}
+
+/// Returns a value as JSON if that fits on one line, and otherwise in base64.
+fn json_or_base64(value: &[u8], is_json: bool) -> (Option<&RawValue>, Option<String>) {
+    match serde_json::from_slice::<&RawValue>(value) {
+        Ok(json) if is_json && !json.get().contains('\n') => (Some(json), None),
+        _ => (None, Some(STANDARD.encode(value))),
+    }
+}
+
+fn create(dir: &AttemptDir, name: &str) -> Result<BufWriter<std::fs::File>, Failure> {
+    let file = dir.dir.create_file(name).map_err(io_failure(name))?;
+    Ok(BufWriter::new(file))
+}
+
+fn write_line(out: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *out, line)?;
+    out.write_all(b"\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_data_does_not_return_the_job_to_its_queue() {
+        let failure = |code| read_failure("cannot read", &Error::new(code, "")).uncounted();
+        assert!(!failure(Code::DataLost).is_release());
+        assert!(failure(Code::NoQuorum).is_release());
+    }
+}

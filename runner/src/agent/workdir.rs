@@ -1,0 +1,346 @@
+//! The directory in which an attempt works. It is removed when the attempt ends.
+//!
+//! Each agent has a directory within the configured one and holds a lock on it. Several agents can therefore share the configured
+//! directory. An agent that starts removes the directories that killed agents have left behind.
+
+use super::scripts::{Script, normalized};
+use super::{StartError, User};
+use quorate_work_queue::internal::Dir;
+use quorate_work_queue::machine::{Lease, Stage, StageKind};
+use rustix::fs::{FileType, FlockOperation, flock};
+use rustix::io::Errno;
+use rustix::process::{Gid, Uid};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+const PREFIX: &str = "agent-";
+const LOCK: &str = "lock";
+
+pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const EMIT: &str = "emit";
+pub(crate) const INPUT: &str = "input";
+pub(crate) const ITEMS: &str = "output/items";
+pub(crate) const MANIFEST: &str = "manifest.jsonl";
+pub(crate) const OUTPUT: &str = "output";
+pub(crate) const PROGRESS: &str = "progress";
+pub(crate) const ROUTE: &str = "route";
+const ITEM: &str = "item";
+const JSON_ITEM: &str = "item.json";
+/// The names in the directory of an attempt that no script can have.
+pub(super) const RESERVED: [&str; 9] = [
+    CHECKPOINT, EMIT, INPUT, ITEM, JSON_ITEM, MANIFEST, OUTPUT, PROGRESS, ROUTE,
+];
+
+/// Returns the default parent of the directories of a user's agents. The usual name belongs to the first user who has run one.
+pub(super) fn default_path(temp_dir: &Path, uid: u32) -> PathBuf {
+    let usual = temp_dir.join("quorate-work");
+    match usual.metadata() {
+        Ok(found) if found.uid() != uid => temp_dir.join(format!("quorate-work-{uid}")),
+        _ => usual,
+    }
+}
+
+/// The directory of one agent. Dropping it removes the directory.
+#[derive(Debug)]
+pub(crate) struct AgentDir {
+    path: PathBuf,
+    base: Dir,
+    name: String,
+    pub(super) dir: Dir,
+    /// The owner of the directories of attempts, if it is not this user.
+    user: Option<(Uid, Gid)>,
+    _lock: File,
+}
+
+impl AgentDir {
+    /// Creates a directory under `path` for commands of `user`, and removes those of dead agents.
+    pub(crate) fn create(path: &Path, user: Option<&User>) -> Result<Self, StartError> {
+        Self::try_create(path, user).map_err(|error| StartError::WorkDir {
+            path: path.to_owned(),
+            error,
+        })
+    }
+
+    fn try_create(path: &Path, user: Option<&User>) -> io::Result<Self> {
+        let base = Dir::open_private(path)?;
+        let path = path.canonicalize()?;
+        sweep(&base)?;
+        base.protect();
+        let user = user.map(|user| (Uid::from_raw(user.uid), Gid::from_raw(user.gid)));
+        loop {
+            let name = format!(
+                "{PREFIX}{}-{:08x}",
+                std::process::id(),
+                rand::random::<u32>()
+            );
+            let dir = base.create_dir(&name)?;
+            let Some(lock) = claim(&dir)? else { continue };
+            dir.protect();
+            if user.is_some() {
+                base.make_searchable()?;
+                dir.make_searchable()?;
+            }
+            return Ok(Self {
+                path: path.join(&name),
+                base,
+                name,
+                dir,
+                user,
+                _lock: lock,
+            });
+        }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for AgentDir {
+    fn drop(&mut self) {
+        let _ = self.base.remove_dir(&self.name, LOCK);
+    }
+}
+
+/// Locks the directory of an agent. Returns `None` if another agent that starts at the same time removed the directory
+/// before it was locked.
+fn claim(dir: &Dir) -> io::Result<Option<File>> {
+    let lock = match dir.create_file(LOCK) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        made => made?,
+    };
+    match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+        Err(Errno::WOULDBLOCK) => Ok(None),
+        // `sweep` in another agent holds the lock until it has removed everything. If the lock file still exists now, the
+        // directory was therefore not removed.
+        locked => {
+            locked?;
+            Ok(dir.open_file(LOCK).is_ok().then_some(lock))
+        }
+    }
+}
+
+/// Removes the directories of agents that no longer run.
+fn sweep(base: &Dir) -> io::Result<()> {
+    for entry in base.entries(usize::MAX)? {
+        let name = String::from_utf8_lossy(&entry.name);
+        if !name.starts_with(PREFIX) || !entry.is(FileType::Directory) {
+            continue;
+        }
+        // Another agent may still be creating a directory that has no lock file.
+        let Ok(lock) = base.open_file(&format!("{name}/{LOCK}")) else {
+            continue;
+        };
+        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok() {
+            let _ = base.remove_dir(&name, LOCK);
+        }
+    }
+    Ok(())
+}
+
+/// The directory of one attempt. Dropping it removes the directory.
+///
+/// The command gets the paths. The agent uses the handle and opens everything below it again for each operation, because
+/// the command can replace each file and directory.
+#[derive(Debug)]
+pub(crate) struct AttemptDir {
+    path: PathBuf,
+    parent: Dir,
+    name: String,
+    /// The name of the file with the payload.
+    pub(crate) item: &'static str,
+    pub(crate) dir: Dir,
+}
+
+impl AttemptDir {
+    /// Creates the directory with these scripts, and writes the payload.
+    pub(super) fn create(agent: &AgentDir, lease: &Lease, scripts: &[Script]) -> io::Result<Self> {
+        let name = format!("{}-{}", lease.job, lease.id);
+        let dir = agent.dir.create_dir(&name)?;
+        let mut created = Self {
+            path: agent.path.join(&name),
+            parent: agent.dir.clone(),
+            name,
+            item: if lease.payload_is_json {
+                JSON_ITEM
+            } else {
+                ITEM
+            },
+            dir,
+        };
+        for script in scripts {
+            created.place(script, agent.user).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", script.word))
+            })?;
+        }
+        if let Some((uid, gid)) = agent.user {
+            created.dir = created.dir.clone().given_to(uid, gid)?;
+        }
+        for folder in [INPUT, OUTPUT, CHECKPOINT] {
+            created.dir.create_dir(folder)?;
+        }
+        let mut item = created.dir.create_file(created.item)?;
+        item.write_all(&lease.payload)?;
+        Ok(created)
+    }
+
+    /// Puts a script at the path by which the command names it. This uses paths, so the directory must still be private.
+    fn place(&self, script: &Script, user: Option<(Uid, Gid)>) -> io::Result<()> {
+        let path = self.path.join(normalized(&script.word));
+        // A command can spell one path in several ways.
+        if path.symlink_metadata().is_ok() {
+            return Ok(());
+        }
+        std::fs::create_dir_all(path.parent().unwrap_or(&self.path))?;
+        script.copy_to(&path)?;
+        if let Some((uid, gid)) = user {
+            for new in path.ancestors().take_while(|it| *it != self.path.as_path()) {
+                std::os::unix::fs::lchown(new, Some(uid.as_raw()), Some(gid.as_raw()))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Removes the directory in a thread that may block, because the command could have left any number of files.
+    pub(crate) async fn remove(self) {
+        let _ = tokio::task::spawn_blocking(move || drop(self)).await;
+    }
+
+    /// Returns the environment variables of the command.
+    pub(crate) fn env(&self, lease: &Lease) -> Vec<(&'static str, OsString)> {
+        let text = |value: &dyn ToString| OsString::from(value.to_string());
+        let path = |name: &str| self.path.join(name).into_os_string();
+        let mut env = vec![
+            ("WORK_ITEM_FILE", path(self.item)),
+            ("WORK_INPUT_DIR", path(INPUT)),
+            ("WORK_OUTPUT_DIR", path(OUTPUT)),
+            ("WORK_CHECKPOINT_DIR", path(CHECKPOINT)),
+            ("WORK_PROGRESS_FILE", path(PROGRESS)),
+            ("WORK_FENCING_TOKEN", text(&lease.id.token())),
+            ("WORK_JOB_ID", text(&lease.job)),
+            ("WORK_ATTEMPT", text(&lease.attempt)),
+            ("WORK_QUEUE", text(&lease.queue)),
+        ];
+        if let Some(traceparent) = &lease.traceparent {
+            env.push(("TRACEPARENT", text(traceparent)));
+        }
+        for (key, name) in quorate_work_queue::Schedule::LABELS
+            .into_iter()
+            .zip(["WORK_SCHEDULE", "WORK_TICK"])
+        {
+            let label = lease.labels.iter().find(|label| *label.0 == *key);
+            env.extend(label.map(|(_, value)| (name, text(value))));
+        }
+        if let Some((batch, index)) = lease.batch {
+            env.push(("WORK_BATCH_ID", text(&batch)));
+            env.push(("WORK_BATCH_INDEX", text(&index)));
+        }
+        if let Some(batch) = lease.joins {
+            env.push(("WORK_BATCH_ID", text(&batch)));
+            env.push(("WORK_MANIFEST_FILE", path(MANIFEST)));
+        }
+        if let Some(stage) = &lease.stage {
+            env.extend([
+                ("WORK_RUN", text(&stage.run)),
+                ("WORK_STAGE", text(&stage.name)),
+            ]);
+            let shard = lease.labels.iter().find(|label| *label.0 == *Stage::SHARD);
+            env.extend(shard.map(|(_, shard)| ("WORK_SHARD", text(shard))));
+            for (applies, name, file) in [
+                (stage.kind.emits(), "WORK_EMIT_FILE", EMIT),
+                (stage.kind == StageKind::Splitter, "WORK_ROUTE_FILE", ROUTE),
+                (stage.kind.combines(), "WORK_MANIFEST_FILE", MANIFEST),
+            ] {
+                env.extend(applies.then(|| (name, path(file))));
+            }
+        }
+        env
+    }
+}
+
+impl Drop for AttemptDir {
+    fn drop(&mut self) {
+        if let Err(error) = self.parent.remove_dir(&self.name, "")
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(dir = %self.path.display(), %error, "the directory of an attempt was not removed");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_of_dead_agents_are_removed_and_those_of_live_ones_are_not() {
+        let base = tempfile::tempdir().unwrap();
+        let live = AgentDir::create(base.path(), None).unwrap();
+        let dead = base.path().join("agent-1-00000000");
+        std::fs::create_dir_all(dead.join("job")).unwrap();
+        std::fs::write(dead.join(LOCK), "").unwrap();
+        let other = base.path().join("mine");
+        std::fs::create_dir(&other).unwrap();
+        let second = AgentDir::create(base.path(), None).unwrap();
+        assert!(!dead.exists() && other.exists());
+        assert!(live.path().exists() && second.path().exists());
+        let path = second.path().to_owned();
+        drop(second);
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_second_user_has_another_default_directory() {
+        let temp = tempfile::tempdir().unwrap();
+        let own = rustix::process::geteuid().as_raw();
+        let usual = default_path(temp.path(), own);
+        assert_eq!(usual, temp.path().join("quorate-work"));
+        AgentDir::create(&usual, None).unwrap();
+        assert_eq!(default_path(temp.path(), own), usual);
+        let other = temp.path().join(format!("quorate-work-{}", own + 1));
+        assert_eq!(default_path(temp.path(), own + 1), other);
+    }
+
+    #[test]
+    fn an_unsafe_directory_is_rejected_with_the_remedy() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let base = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(&base, std::fs::Permissions::from_mode(0o777)).unwrap();
+        let error = AgentDir::create(base.path(), None).unwrap_err();
+        assert!(error.to_string().contains("use --work-dir"), "{error}");
+    }
+
+    /// A command can replace everything that its agent has created.
+    #[test]
+    fn a_pipe_in_place_of_a_lock_does_not_block_the_next_agent() {
+        let base = tempfile::tempdir().unwrap();
+        let dead = base.path().join("agent-1-00000000");
+        std::fs::create_dir(&dead).unwrap();
+        quorate_harness::create_pipe(&dead.join(LOCK));
+        AgentDir::create(base.path(), None).unwrap();
+    }
+
+    /// Agents that start at the same time sweep each other's directories during their creation.
+    #[test]
+    fn agents_that_start_together_keep_their_directories() {
+        let base = tempfile::tempdir().unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| {
+                    for _ in 0..200 {
+                        let dir = AgentDir::create(base.path(), None).unwrap();
+                        std::fs::create_dir(dir.path().join("job")).unwrap();
+                    }
+                });
+            }
+        });
+        assert_eq!(std::fs::read_dir(base.path()).unwrap().count(), 0);
+    }
+}
