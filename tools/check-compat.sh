@@ -12,4 +12,4 @@ export PATH=${buf%/*}:$PATH BUF_CACHE_DIR=$target/compat/buf-cache
 
 export PYTHONPATH=$root/tests/compat PYTHONDONTWRITEBYTECODE=1
 "$target/python/bin/python" -m programs "$@"
-"$target/python/bin/python" -m unittest --quiet test_programs
+QUORATE=$(realpath --no-symlinks "$1") "$target/python/bin/python" -m unittest --quiet test_programs

@@ -1,4 +1,4 @@
-"""Reads the commands, flags and arguments of a program from the pages that clap prints for `--help`."""
+"""Reads the commands, flags and arguments of a program from the pages that clap prints for `--help-all`."""
 
 import re
 

@@ -41,24 +41,49 @@ def take(quorate: Path, source: Path, snapshot: Path) -> None:
         shutil.copy(source / "deploy/helm/quorate" / file, snapshot / "chart")
     pages: dict[str, str] = {}
     for name in PROGRAMS:
-        program = quorate if name == "quorate" else quorate.with_name(name)
-        if not program.is_file():
-            sys.exit(f"{program} is missing; build it with: cargo build --workspace --all-features")
-        pages |= help_pages(program, [name])
+        program = find_program(quorate, name)
+        pages |= help_pages(program, [name], listing_flag(program))
     (snapshot / "help.txt").write_text(join_pages(pages))
     (snapshot / "openapi.json").write_text(json.dumps(openapi_documents(quorate), indent=1) + "\n")
 
 
-def help_pages(program: Path, words: list[str]) -> dict[str, str]:
-    """Returns the help of a command and of all commands below it."""
+def find_program(quorate: Path, name: str) -> Path:
+    """Returns the binary `quorate` or a program beside it, or exits if that is missing."""
+    program = quorate if name == "quorate" else quorate.with_name(name)
+    if not program.is_file():
+        sys.exit(f"{program} is missing; build it with: cargo build --workspace --all-features")
+    return program
+
+
+def run(command: list[str]) -> subprocess.CompletedProcess[str]:
+    """Runs a program without a terminal and without settings, and returns its exit code and output."""
+    return subprocess.run(
+        command,
+        env=ENVIRONMENT,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=WAIT_SECONDS_MAX,
+        check=False,
+    )
+
+
+def listing_flag(program: Path) -> str:
+    """Returns the flag that lists all options. A program without `--help-all` leaves none out of its `--help`."""
+    return "--help-all" if run([str(program), "--help-all"]).returncode == 0 else "--help"
+
+
+def help_pages(program: Path, words: list[str], flag: str) -> dict[str, str]:
+    """Returns the page that `flag` prints, for a command and for all commands below it."""
     # `quorate bench` passes its arguments to quorate-bench.
     if words == ["quorate", "bench"]:
         return {"quorate bench": ""}
-    command = [str(program), *words[1:], "--help"]
-    page = subprocess.check_output(command, env=ENVIRONMENT, text=True, timeout=WAIT_SECONDS_MAX)
-    pages = {" ".join(words): page}
-    for name in subcommands(page):
-        pages |= help_pages(program, [*words, name])
+    outcome = run([str(program), *words[1:], flag])
+    if outcome.returncode != 0:
+        sys.exit(f"`{' '.join(words)} {flag}` has failed:\n{outcome.stderr}")
+    pages = {" ".join(words): outcome.stdout}
+    for name in subcommands(outcome.stdout):
+        pages |= help_pages(program, [*words, name], flag)
     return pages
 
 
