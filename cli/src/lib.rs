@@ -13,6 +13,7 @@ mod contexts;
 mod doctor;
 mod download;
 mod errors;
+mod help;
 mod local;
 mod output;
 mod parse;
@@ -81,13 +82,14 @@ pub fn main() -> ExitCode {
 /// Whether these arguments are for the program of the image `work-queue`. That image has this program under the name of the other
 /// one, so that an operator can run each command in the container of a replica.
 fn is_container_of_image(mut arguments: impl Iterator<Item = OsString>) -> bool {
-    const OWN: [&str; 8] = [
+    const OWN: [&str; 9] = [
         "serve",
         "sidecar",
         "healthcheck",
         "help",
         "-h",
         "--help",
+        "--help-all",
         "-V",
         "--version",
     ];

@@ -3,20 +3,19 @@
 use crate::args::Cli;
 use clap::builder::StyledStr;
 use clap::{Arg, Command, CommandFactory as _};
+use quorate_core::runtime::help::setting_of;
 use std::fmt::Write as _;
 
 const HEAD: &str = "# Command line
 
-This page is generated from the definitions of the commands, like `quorate COMMAND --help`. Each command also takes `--help`,
-`--version`, and `-o table`, `json` or `yaml`. [Configuration](configuration.md) describes the flags that are listed as *settings*,
+This page is generated from the definitions of the commands, and has all their flags. So has `quorate COMMAND --help-all`, while
+`--help` shows only those that concern the command. Each command also takes `--version`,
+and `-o table`, `json` or `yaml`. [Configuration](configuration.md) describes the flags that are listed as *settings*,
 which also apply to the subcommands of their command. [API conventions](api.md#command-line) lists the exit codes.
 
 | Command | Purpose |
 | --- | --- |
 ";
-
-/// The heading under which the help lists the flags from the table of settings.
-const SETTINGS: &str = "Settings";
 
 fn reference() -> String {
     let root = Cli::command();
@@ -57,7 +56,7 @@ fn describe(page: &mut String, parents: &[&str], command: &Command) {
 
     let arguments = built.get_arguments().filter(|it| !it.is_hide_set());
     let (settings, own): (Vec<_>, Vec<_>) =
-        arguments.partition(|it| it.get_help_heading() == Some(SETTINGS));
+        arguments.partition(|argument| setting_of(argument).is_some());
     if !own.is_empty() {
         page.push_str("\n| Argument | Default | Meaning |\n| --- | --- | --- |\n");
         own.into_iter().for_each(|it| page.push_str(&row(it)));
@@ -65,7 +64,7 @@ fn describe(page: &mut String, parents: &[&str], command: &Command) {
     if !settings.is_empty() {
         let flags = settings.iter().filter_map(|it| it.get_long());
         let flags = Vec::from_iter(flags.map(|flag| format!("`--{flag}`")));
-        writeln!(page, "\n{SETTINGS}: {}", flags.join(", ")).unwrap();
+        writeln!(page, "\nSettings: {}", flags.join(", ")).unwrap();
     }
     if let Some(notes) = command.get_after_long_help().or(command.get_after_help()) {
         writeln!(page, "\n```text\n{}\n```", notes.to_string().trim_end()).unwrap();

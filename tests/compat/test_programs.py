@@ -1,11 +1,12 @@
 """Proves each guard on changed copies of the snapshot of the release, and the rules for schemas on small documents."""
 
+import os
 import shutil
 import tempfile
 import unittest
 from pathlib import Path
 
-from programs import openapi, snapshot
+from programs import acceptance, commands, openapi, snapshot
 from programs.guards import GUARDS
 
 PROTO, ERRORS, QUEUE = "proto/quorate/queue/v1/queue.proto", "python/quorate/_errors.pyi", "python/quorate/_queue.pyi"
@@ -149,3 +150,34 @@ class Guards(unittest.TestCase):
             with self.subTest(old=old, new=new):
                 found = "\n".join(openapi.breaks(document(old), document(new)))
                 self.assertEqual(["POST / request" in found, "POST / 200" in found], expected, found)
+
+
+@unittest.skipUnless("QUORATE" in os.environ, "tools/check-compat.sh names the binary")
+class FlagsThatTheHelpLeavesOut(unittest.TestCase):
+    """Changes the page of the release, so that the real program seems to have lost something."""
+
+    def setUp(self) -> None:
+        self.quorate = Path(os.environ["QUORATE"])
+        self.page = commands.split_pages((snapshot.RELEASED / "help.txt").read_text())["quorate healthcheck"]
+
+    def breaks(self, old: str, new: str) -> list[str]:
+        self.assertIn(old, self.page)
+        return acceptance.breaks(self.quorate, {"quorate healthcheck": self.page.replace(old, new)})
+
+    def test_a_flag_that_is_not_shown_is_listed_and_accepted(self) -> None:
+        self.assertNotIn("--backup-keep", snapshot.run([str(self.quorate), "healthcheck", "--help"]).stdout)
+        listing = snapshot.help_pages(self.quorate, ["quorate", "healthcheck"], snapshot.listing_flag(self.quorate))
+        self.assertIn("--backup-keep <N>", listing["quorate healthcheck"])
+        self.assertEqual(self.breaks("--backup-keep", "--backup-keep"), [])
+
+    def test_a_removed_flag_is_a_break(self) -> None:
+        (found,) = self.breaks("--backup-keep <N>", "--backup-count <N>")
+        self.assertIn("quorate healthcheck --backup-count: is rejected", found)
+
+    def test_a_flag_that_no_longer_takes_a_value_is_a_break(self) -> None:
+        (found,) = self.breaks("--access-log[=<BOOL>]", "--access-log <BOOL>")
+        self.assertIn("quorate healthcheck --access-log: is rejected", found)
+
+    def test_a_removed_command_is_a_break(self) -> None:
+        (found,) = acceptance.breaks(self.quorate, {"quorate checkhealth": self.page})
+        self.assertIn("quorate checkhealth --help: is rejected", found)

@@ -8,11 +8,11 @@ use quorate_core::runtime::{Exit, Program, Role};
 /// A pattern, as it is named on the command line. `serve`, `sidecar`, `run` and `dev` take their patterns from this list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Pattern {
-    /// Leader election
+    /// One leader among the instances of an application
     LeaderElection,
-    /// The work queue
+    /// Queues of jobs, and pipelines
     WorkQueue,
-    /// Scatter/gather
+    /// One request to all shards, and one merged response
     ScatterGather,
 }
 
@@ -35,15 +35,15 @@ impl Pattern {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples, one node, the first node of three, and a root:
   quorate serve work-queue --data-dir /var/lib/quorate
-  quorate serve leader-election --data-dir /var/lib/quorate --node-id 1 --peer-listen 127.0.0.1:7271 \\
-      --peers 1=127.0.0.1:7271,2=127.0.0.1:7281,3=127.0.0.1:7291
+  quorate serve leader-election --data-dir /var/lib/quorate --node-id 1 \\
+    --peer-listen 127.0.0.1:7271 --peers 1=127.0.0.1:7271,2=127.0.0.1:7281,3=127.0.0.1:7291
   quorate serve scatter-gather --fanouts-file fanouts.toml
 
 SIGTERM starts a graceful shutdown that exits 0 within the grace period. A second SIGTERM exits at once. The file of
 fan-outs is reloaded on change; a file with an error is logged and changes nothing. Without a file, PUT
 /v1/fanouts/NAME defines fan-outs.")]
 pub(crate) struct Serve {
-    /// The pattern
+    /// The service to provide
     #[arg(value_enum)]
     pattern: Pattern,
     #[command(flatten)]
@@ -67,7 +67,7 @@ With --election it campaigns as --candidate-id while it has proof that the appli
 --app-health-url, or an open stream of events. The gate of scatter-gather accepts as many requests as the leaf can
 process; it queues or rejects others early enough for another replica. GET /v1/gate returns its load.")]
 pub(crate) struct Sidecar {
-    /// The pattern
+    /// The service to provide
     #[arg(value_enum)]
     pattern: Pattern,
     #[command(flatten)]

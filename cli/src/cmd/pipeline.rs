@@ -26,9 +26,15 @@ use std::path::{Path, PathBuf};
 /// A pipeline is a file in TOML or YAML with stages, each of which runs a command for every item. With --local, it needs no
 /// server. On a cluster, `quorate pipeline work` runs the commands.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  quorate pipeline show words.toml
-  quorate pipeline run words.toml books/*.txt --local --to out")]
+#[command(after_help = r#"Example:
+  quorate pipeline run shout.toml *.txt --local --to out
+With this shout.toml:
+  edition = 2
+  [[stages]]
+  name = "shout"
+  shell = 'tr a-z A-Z < "$WORK_INPUT" > "$WORK_OUTPUT_DIR/$WORK_INPUT_STEM.txt"'
+
+`quorate pipeline work --help` lists the variables that a stage receives."#)]
 pub(crate) struct Pipeline {
     #[command(subcommand)]
     command: Command,

@@ -15,6 +15,7 @@ mod data_dir;
 mod doctor;
 mod election;
 mod health;
+mod help;
 mod logs;
 mod nodes;
 mod pipeline;

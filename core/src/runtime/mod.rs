@@ -38,6 +38,8 @@ mod container;
 pub mod dashboard;
 mod decode;
 mod exit;
+#[doc(hidden)]
+pub mod help;
 pub mod info;
 mod listener;
 pub mod monitor;

@@ -1,5 +1,6 @@
 //! Describes the containers of a pattern, and implements the command line of the pattern's container image.
 
+use super::help::{self, Page};
 use super::settings::{Pattern, ServeFlags, Settings};
 use super::telemetry;
 use super::{
@@ -49,6 +50,7 @@ pub struct Role {
 }
 
 #[derive(Debug, Parser)]
+#[command(arg = help::all_flag())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -66,7 +68,8 @@ impl Program {
     /// Runs the command line of the image. The process exits with 2 if the arguments are invalid.
     pub fn main(&self) -> ExitCode {
         crate::standalone::mark_as_quorate_program();
-        let arguments = Arguments::from_arg_matches(&self.command().get_matches());
+        let matches = help::parse_or_exit(|| self.command(), || self.help_pages());
+        let arguments = Arguments::from_arg_matches(&matches);
         let exit = match arguments.unwrap_or_else(|error| error.exit()).command {
             Command::Serve(flags) => self.run(self.serve, &flags),
             Command::Sidecar(flags) => self.run(self.sidecar, &flags),
@@ -81,12 +84,48 @@ impl Program {
     }
 
     fn command(&self) -> clap::Command {
+        let port = self.pattern.api_port();
+        let (serve_flags, sidecar_flags) = match self.pattern {
+            Pattern::ScatterGather => (
+                "--fanouts-file fanouts.toml",
+                "--upstream http://127.0.0.1:8080".to_owned(),
+            ),
+            _ => (
+                "--data-dir /var/lib/quorate",
+                format!("--servers http://node-1:{port},http://node-2:{port}"),
+            ),
+        };
+        let serve_example = format!("Example:\n  {} serve {serve_flags}", self.name);
+        let sidecar_example = format!("Example:\n  {} sidecar {sidecar_flags}", self.name);
+        let healthcheck_example = format!(
+            "Example, in a Dockerfile:\n  HEALTHCHECK CMD [\"{}\", \"healthcheck\"]",
+            self.name
+        );
         Arguments::command()
             .name(self.name)
             .version(self.version)
             .about(self.about)
-            .mut_subcommand("serve", |command| command.about(self.serve.about))
-            .mut_subcommand("sidecar", |command| command.about(self.sidecar.about))
+            .after_help(&serve_example)
+            .mut_subcommand("serve", |command| {
+                command.about(self.serve.about).after_help(serve_example)
+            })
+            .mut_subcommand("sidecar", |command| {
+                command
+                    .about(self.sidecar.about)
+                    .after_help(sidecar_example)
+            })
+            .mut_subcommand("healthcheck", |command| {
+                command.after_help(healthcheck_example)
+            })
+    }
+
+    fn help_pages(&self) -> Vec<Page> {
+        let page = |command| Page::new(command).defaults_of(self.pattern);
+        vec![
+            page("serve").server_of(self.pattern),
+            page("sidecar").sidecar_of(self.pattern),
+            page("healthcheck").healthcheck(),
+        ]
     }
 
     fn healthcheck(&self, flags: &ServeFlags) -> Result<Exit, Failure> {

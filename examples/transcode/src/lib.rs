@@ -12,6 +12,7 @@ pub mod demo;
 pub mod destination;
 pub mod ffmpeg;
 pub mod film;
+pub mod help;
 #[cfg(feature = "inspect")]
 pub mod inspect;
 pub mod item;

@@ -3,7 +3,8 @@
 #![allow(clippy::print_stderr, reason = "a command")]
 
 use anyhow::{Context as _, bail};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use quorate_core::runtime::help;
 use quorate_core::signals::EndSignals;
 use quorate_runner::agent::supervisor;
 use std::ffi::OsString;
@@ -24,7 +25,12 @@ const NICE: i32 = 10;
 
 /// Transcode films in chunks on one host or many, and check each frame
 #[derive(Parser)]
-#[command(version, arg_required_else_help = true)]
+#[command(version, arg_required_else_help = true, arg = help::all_flag())]
+#[command(after_help = "First steps:
+  transcode run film.mov --local              transcode a film on this host
+  transcode run films/ --output out/ --local  transcode a directory
+
+`transcode COMMAND --help` shows the options of a command, and an example.")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -32,15 +38,24 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Transcode films and directories, on this host or with a running queue
+    /// Transcode films and directories, on this host or on a cluster
     Run(batch::Options),
-    /// Start a queue and workers, transcode a film, and kill some of them
+    /// Transcode a film while some of its servers and workers are killed
+    #[command(after_help = "Examples:
+  transcode demo
+  transcode demo film.mov --ladder 720p,480p --package hls")]
     Demo(demo::Options),
     /// Compare the times for one film and for a batch with those of ffmpeg
+    #[command(after_help = "Example:
+  transcode bench film.mov --rounds 1")]
     Bench(bench_batch::Options),
-    /// Run one work item: the command of `quorate work transcode -- transcode item`
+    /// Do one job of a queue; `quorate work` calls this on each worker
+    #[command(after_help = "Example:
+  quorate work transcode --slots 4 --progress-total /frames -- transcode item")]
     Item,
     /// Create the test film, which flashes and beeps once a second
+    #[command(after_help = "Example:
+  transcode test-film test.mp4 --seconds 10")]
     TestFilm {
         /// The film to write
         output: PathBuf,
@@ -49,6 +64,8 @@ enum Command {
         seconds: u32,
     },
     /// Compare a transcoded film with its source
+    #[command(after_help = "Example:
+  transcode verify film.quorate.mp4 --source film.mov")]
     Verify {
         /// The transcoded film: a file, or a directory of renditions or segments
         film: PathBuf,
@@ -85,7 +102,9 @@ fn main() -> ExitCode {
     if let Some(code) = supervisor::run_if_supervisor() {
         return code;
     }
-    match execute(Cli::parse().command) {
+    let matches = help::parse_or_exit(Cli::command, transcode::help::pages);
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    match execute(cli.command) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("transcode: {error:#}");

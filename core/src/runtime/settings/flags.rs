@@ -4,7 +4,7 @@
 //! [`Settings::load`](super::Settings::load). The values remain text until then, so that flags and variables cause the
 //! same error messages.
 
-use super::table::{ADAPT, CLIENT, DEFINITIONS, Definition, Fallback, SERVE, WORK};
+use super::table::{ADAPT, CLIENT, DEFINITIONS, Definition, SERVE, WORK};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use std::collections::BTreeMap;
 
@@ -61,15 +61,11 @@ impl<const ROLES: u8> clap::Args for Flags<ROLES> {
 }
 
 fn flag(row: &'static Definition) -> Arg {
-    let default = match row.default {
-        Fallback::Text(text) => format!(", default {text}"),
-        Fallback::None | Fallback::Of(_) => String::new(),
-    };
     let arg = Arg::new(row.name)
         .long(row.flag())
         .value_name(row.value_name)
-        .help(format!("{} [{}{default}]", row.doc, row.env))
-        .help_heading("Settings")
+        .help(row.help(None))
+        .help_heading(row.topic.heading())
         // The flags can also follow a subcommand.
         .global(true)
         .action(ArgAction::Set);

@@ -14,6 +14,7 @@ mod flags;
 mod load;
 mod table;
 mod tls;
+mod topic;
 mod tunnel;
 mod values;
 
@@ -22,6 +23,8 @@ pub use load::Origin;
 #[doc(hidden)]
 pub use load::without_line_end;
 pub use table::{DEFINITIONS, Definition, Fallback, Settings};
+#[doc(hidden)]
+pub use topic::Topic;
 #[doc(hidden)]
 pub use tunnel::{Release, Tunnel};
 pub use values::{

@@ -16,7 +16,12 @@ const LOCAL_MAX: usize = 8;
 /// The options of `transcode run`.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
-#[command(after_help = "Example:\n  transcode run films/ --output out/ --local")]
+#[command(after_help = "Examples:
+  transcode run film.mov --local
+  transcode run films/ --output out/ --local
+  transcode run film.mkv --ladder 1080p:5M,720p:3M --package hls --local
+
+Without --local, the films go to the workers of a cluster; `transcode item --help` shows how to start one.")]
 #[command(mut_arg("output", |it| it.display_order(0)))]
 #[command(mut_arg("film", |it| it.index(1).help("A film, a directory, or s3://, gs:// or az://BUCKET/PREFIX; a test film if absent")))]
 pub struct Options {

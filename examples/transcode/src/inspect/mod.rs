@@ -41,9 +41,14 @@ const LOCAL_LEAVES: usize = 2;
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Draw a contact sheet and a timeline with cuts, black and frozen frames, loudness and bitrate
-    #[command(after_help = "The exit code is 75 if time ranges are missing from the result.")]
+    #[command(after_help = "Example:
+  transcode inspect film.mp4 --json film.json
+
+The exit code is 75 if time ranges are missing from the result.")]
     Inspect(Options),
     /// Inspect time ranges of films for `transcode inspect --leaf`
+    #[command(after_help = "Example:
+  transcode leaf --films /srv/films")]
     Leaf(LeafOptions),
 }
 
