@@ -25,7 +25,7 @@ const SLACK: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quorate election exec planner -- ./planner
-  quorate election exec backup --once --ttl 5s --candidate host-7 -- \\
+  quorate election exec backup --once --ttl 5s --kill-grace 1s --candidate host-7 -- \\
     sh -c 'backup --token $ELECTION_FENCING_TOKEN'
 
 The command starts when this process is elected. Its environment contains ELECTION_NAME, ELECTION_CANDIDATE and
@@ -34,7 +34,9 @@ transferred, its process group receives SIGTERM, and SIGKILL after --kill-grace,
 be elected. If leadership is revoked (`quorate election revoke`) or taken by force, it receives both at once. Then this
 process campaigns again, or exits 75 with --once. If the command exits by itself, or because this process is stopped, this
 process exits with the same code, or with 128 plus the number of the signal that ended the command.
-The command has no stdin, and no shell unless it names one.")]
+
+The command has no stdin, and no shell unless it names one. Candidates run it one after another, so it does not make a cron
+job on several hosts run only once. `quorate schedule` does that.")]
 pub(super) struct Exec {
     /// The election
     election: Name,
