@@ -1,5 +1,6 @@
 //! The options and commands of `quorate`.
 
+use crate::advice::Invocation;
 use crate::cmd::Command;
 use crate::output::Format;
 use clap::error::ErrorKind;
@@ -37,6 +38,8 @@ pub(crate) struct Cli {
     context: Option<String>,
     #[command(subcommand)]
     pub(crate) command: Command,
+    #[arg(skip)]
+    pub(crate) invocation: Invocation,
 }
 
 impl Cli {
@@ -55,7 +58,10 @@ impl Cli {
                 .error(ErrorKind::ArgumentConflict, problem)
                 .exit();
         }
-        cli
+        Self {
+            invocation: Invocation::of(&matches),
+            ..cli
+        }
     }
 }
 

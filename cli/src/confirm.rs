@@ -2,7 +2,6 @@
 
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
-use crate::tunnel;
 use quorate_core::runtime::Settings;
 use quorate_core::text::printable;
 use std::io::{self, IsTerminal, Write};
@@ -10,7 +9,13 @@ use std::io::{self, IsTerminal, Write};
 /// Returns the subject of a sentence about the cluster of a command. Each question names it, because a variable or a file may
 /// have selected it long ago.
 pub(crate) fn cluster_name(settings: &Settings) -> String {
-    let servers = tunnel::shown(&settings.servers.0.join(", "));
+    let names: Vec<String> = settings
+        .servers
+        .0
+        .iter()
+        .map(|server| settings.server_name(server))
+        .collect();
+    let servers = names.join(", ");
     match &settings.context {
         Some(context) => format!("The cluster of the context {context} ({servers})"),
         None => format!("The cluster at {servers}"),

@@ -1,7 +1,7 @@
 //! Connects commands to the cluster that the settings name.
 
 use crate::errors::{Failure, Outcome};
-use crate::{contexts, local, tunnel};
+use crate::{local, tunnel};
 use clap::Args;
 use quorate_core::Error;
 use quorate_core::client::{self, Cluster};
@@ -50,7 +50,6 @@ impl Connection {
     /// Returns a connection to the cluster of a context, whatever the flags and the environment say.
     pub(crate) fn of_context(name: &str) -> Outcome<Self> {
         let settings = Settings::of_context(Pattern::WorkQueue, name)?;
-        contexts::advice::record(&settings);
         Self::of_cluster(tunnel::resolve(settings)?)
     }
 
@@ -112,7 +111,7 @@ impl Target {
 
 /// Loads the settings of a client, without opening a tunnel.
 pub(crate) fn load(pattern: Pattern, flags: &FlagValues) -> Outcome<Settings> {
-    Ok(Settings::load(pattern, flags).inspect(contexts::advice::record)?)
+    Ok(Settings::load(pattern, flags)?)
 }
 
 /// Loads the settings, with the defaults of the work queue.

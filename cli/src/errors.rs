@@ -1,25 +1,27 @@
-//! Failures of commands: a message for users and an exit code for scripts.
+//! Failures of commands: a message and hints for users, and an exit code for scripts. `advice` renders them.
 //!
 //! The exit codes are the same as those of the servers and sidecars.
 
 use quorate_core::error::{Code, Error, Hint, Kind, Reason};
-use quorate_core::runtime;
 pub(crate) use quorate_core::runtime::Exit;
+use quorate_core::{legacy, runtime};
 use quorate_work_queue::BlobError;
 use std::fmt;
 use std::path::Path;
 
 /// The failure of a command.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Failure {
     /// The exit code.
     pub(crate) exit: Exit,
-    /// The reason and the remedy. Empty if the command has printed them already.
+    /// What has failed. Empty if the command has printed that already.
     pub(crate) message: String,
     /// The cause, if code must react to it.
     pub(crate) reason: Option<Reason>,
     /// The advice, which is printed after the message.
     pub(crate) hints: Vec<Hint>,
+    /// The context to which the advice applies, if the command uses several clusters.
+    pub(crate) context: Option<String>,
 }
 
 /// The result of a command.
@@ -33,12 +35,27 @@ impl Failure {
             message: message.to_string(),
             reason: None,
             hints: Vec::new(),
+            context: None,
         }
     }
 
-    /// Adds a hint.
+    /// Adds a hint, unless the failure has it already.
     pub(crate) fn with_hint(mut self, hint: Hint) -> Self {
-        self.hints.push(hint);
+        if !self.hints.contains(&hint) {
+            self.hints.push(hint);
+        }
+        self
+    }
+
+    /// Begins the message with the place of the failure.
+    pub(crate) fn within(mut self, place: impl fmt::Display) -> Self {
+        self.message = format!("{place}: {}", self.message);
+        self
+    }
+
+    /// Adds a line to the message.
+    pub(crate) fn with_line(mut self, line: impl fmt::Display) -> Self {
+        self.message = format!("{}\n{line}", self.message);
         self
     }
 
@@ -72,15 +89,20 @@ impl Failure {
         Self::new(exit, "")
     }
 
-    /// Removes the advice that applies only to a cluster.
-    pub(crate) fn without_cluster(mut self) -> Self {
-        for code in [Code::Unauthenticated, Code::NoQuorum] {
-            self.message = self.message.replace(advice(code), "");
-        }
+    /// Removes the hints that follow from these codes alone, where they do not apply.
+    pub(crate) fn without_hints_for(mut self, codes: &[Code]) -> Self {
+        let general: Vec<Hint> = codes.iter().copied().filter_map(general_hint).collect();
+        self.hints.retain(|hint| !general.contains(hint));
         self
+    }
+
+    /// Removes the hints that apply only to a cluster.
+    pub(crate) fn without_cluster(self) -> Self {
+        self.without_hints_for(&[Code::Unauthenticated, Code::NoQuorum])
     }
 }
 
+/// The message and the hints on one line, for logs.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
@@ -101,22 +123,24 @@ fn exit_of(error: &Error) -> Exit {
     }
 }
 
-/// The advice after a request without a response. It does not apply to one that only reads.
-pub(crate) const MAY_BE_EXECUTED: &str =
-    "\nThe request may have been executed: check before you repeat it.";
-
-/// Returns a remedy that follows from the code alone.
-fn advice(code: Code) -> &'static str {
-    match code {
-        Code::Unauthenticated => {
-            "\nSet --servers-token-file or QUORATE_SERVERS_TOKEN_FILE to the file with the token."
+/// Returns the advice that follows from the code alone.
+fn general_hint(code: Code) -> Option<Hint> {
+    Some(match code {
+        Code::Unauthenticated => Hint::setting(
+            "set --servers-token-file or",
+            "servers_token_file",
+            "to the file with the token",
+        ),
+        Code::NoQuorum => Hint::command(
+            "nothing was changed;",
+            ["cluster", "status"],
+            "shows which nodes respond",
+        ),
+        Code::OutcomeUnknown => {
+            Hint::new("the request may have been executed, so check before you repeat it")
         }
-        Code::NoQuorum => {
-            "\nNothing was changed. `quorate cluster status` shows which nodes respond."
-        }
-        Code::OutcomeUnknown => MAY_BE_EXECUTED,
-        _ => "",
-    }
+        _ => return None,
+    })
 }
 
 impl From<runtime::Failure> for Failure {
@@ -136,10 +160,15 @@ impl From<BlobError> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let message = format!("{}{}", error.message(), advice(error.code));
-        let mut failure = Self::new(exit_of(&error), message);
-        failure.reason = error.reason();
-        error.hints().iter().cloned().fold(failure, Self::with_hint)
+        let mut hints = error.hints().to_vec();
+        hints.extend(general_hint(error.code));
+        Self {
+            exit: exit_of(&error),
+            message: error.message(),
+            reason: error.reason().or_else(|| legacy::reason_in(&error.detail)),
+            hints,
+            context: error.context().map(str::to_owned),
+        }
     }
 }
 

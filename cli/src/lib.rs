@@ -1,9 +1,10 @@
 //! The command line of Quorate. This library has no stable interface.
 //!
-//! `cmd` has one file per command. `output` and `errors` define what a command prints and how the process exits. `submit` reads
+//! `cmd` has one file per command. `output`, `errors` and `advice` define what a command prints and how the process exits. `submit` reads
 //! the input of `quorate submit` and turns it into jobs, and `source` does the same with the items of an application.
 
 mod adapter;
+mod advice;
 mod args;
 mod backup_source;
 mod cmd;
@@ -30,12 +31,17 @@ mod table;
 mod tunnel;
 mod view;
 
+use clap::CommandFactory as _;
 use quorate_core::output::Destination;
 use quorate_core::{supervisor, text};
 use quorate_work_queue::server::PROGRAM;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::LazyLock;
+
+/// The definitions of all commands, from which advice learns their flags.
+static COMMANDS: LazyLock<clap::Command> = LazyLock::new(args::Cli::command);
 
 /// The parsers that the fuzzer tests.
 #[doc(hidden)]
@@ -62,14 +68,14 @@ pub fn main() -> ExitCode {
     }
     quorate_core::standalone::mark_as_quorate_program();
     let cli = args::Cli::read();
-    let output = output::Output::new(cli.output);
+    let adviser = advice::Adviser::new(&COMMANDS, cli.invocation);
+    let output = output::Output::new(cli.output, adviser);
     let code = match cli.command.run(output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
+            let failure = pipeline::watch::release::with_advice(failure);
             if !failure.message.is_empty() {
-                let mut message = tunnel::shown(&failure.to_string());
-                message.extend(pipeline::watch::release::advice(&failure.message));
-                let message = text::printable(&contexts::advice::for_command(&message));
+                let message = text::printable(&output.adviser().failure(&failure));
                 Destination::Stderr.line(format_args!("quorate: {message}"));
             }
             failure.exit.into()

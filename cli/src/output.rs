@@ -3,7 +3,7 @@
 //! Scripts read `-o json` or `-o yaml`, whose fields are those of the REST API. Tables are human-readable and may
 //! change.
 
-use crate::contexts::advice;
+use crate::advice::Adviser;
 use crate::errors::{Failure, Outcome};
 use crate::table::Table;
 use clap::ValueEnum;
@@ -35,8 +35,8 @@ pub(crate) trait Document: Serialize {
 
 /// Data that commands print.
 pub(crate) trait Render: Document {
-    /// Returns the human-readable table.
-    fn table(&self) -> Table;
+    /// Returns the human-readable table. `adviser` renders the commands that it suggests.
+    fn table(&self, adviser: &Adviser) -> Table;
 }
 
 /// The output streams of a command.
@@ -47,11 +47,12 @@ pub(crate) struct Output {
     color: bool,
     /// Width of the terminal in characters, if stdout is one.
     width: Option<usize>,
+    adviser: &'static Adviser,
 }
 
 impl Output {
     /// Creates the output of this process. Color depends on the terminal and `NO_COLOR` (<https://no-color.org>).
-    pub(crate) fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format, adviser: Adviser) -> Self {
         let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
 
         Self {
@@ -59,7 +60,14 @@ impl Output {
             notes: io::stderr().is_terminal(),
             color: io::stdout().is_terminal() && !no_color,
             width: terminal_width(io::stdout()),
+            // A process has one output, which all its tasks copy.
+            adviser: Box::leak(Box::new(adviser)),
         }
+    }
+
+    /// Returns the renderer of advice for the cluster of this command.
+    pub(crate) fn adviser(self) -> &'static Adviser {
+        self.adviser
     }
 
     /// Returns the output format.
@@ -120,7 +128,7 @@ impl Output {
     }
 
     fn write_table(self, data: &impl Render) -> Outcome {
-        let table = data.table();
+        let table = data.table(self.adviser);
         write(table.to_text(self.color, self.width).as_bytes())?;
         let left_out = table.left_out(self.width).join(", ");
         if !left_out.is_empty() {
@@ -138,9 +146,9 @@ impl Output {
         }
     }
 
-    /// Prints a note even if stderr is no terminal, because the output would mislead without it.
+    /// Prints a note even if stderr is no terminal, because the output would mislead without it. It may quote a server.
     pub(crate) fn notice(self, text: impl std::fmt::Display) {
-        let text = advice::for_command(&text.to_string());
+        let text = self.adviser.foreign(&text.to_string());
         let _ = writeln!(io::stderr(), "{}", printable(&text));
     }
 
@@ -148,7 +156,7 @@ impl Output {
     /// and must not stall.
     pub(crate) fn status(self, text: impl std::fmt::Display) {
         if self.notes {
-            Destination::Stderr.line(printable(&advice::for_command(&text.to_string())));
+            Destination::Stderr.line(printable(&self.adviser.foreign(&text.to_string())));
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Commands that watch a job, a batch, a run or a queue, and their progress bars.
 
-use crate::contexts::advice;
+use crate::advice::Adviser;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Output, Render};
 use crate::view::{bar_line, details, more_dead, title, total};
 use futures::{Stream, StreamExt as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use quorate_core::error::{Error, Kind};
+use quorate_core::error::{Error, Hint, Kind};
 use quorate_core::output::Destination;
 use quorate_core::text::{on_one_line, printable};
 use quorate_work_queue::machine::{
@@ -86,7 +86,7 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                     printed = changed;
                 }
                 let is_waiting = !snapshot.waiting.is_empty();
-                let waiting = on_one_line(&snapshot.waiting);
+                let waiting = on_one_line(&output.adviser().foreign(&snapshot.waiting));
                 if !is_waiting {
                     (waiting_since, is_noted) = (last_response, false);
                 } else if !is_noted
@@ -130,7 +130,7 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                 return Err(error.into());
             }
             Err(error) => {
-                let reason = on_one_line(&error.detail);
+                let reason = on_one_line(&output.adviser().foreign(&error.detail));
                 bar.set_message(format!("waiting for the cluster: {reason}"));
             }
         }
@@ -146,13 +146,13 @@ async fn interruptible(
     id: impl std::fmt::Display,
 ) -> Outcome {
     tokio::select! {
-        outcome = watching => outcome,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::temporary(
-            format!(
-                "{id} continues; `quorate {command} watch {id}` shows it again, and `quorate {command} cancel {id}` ends it"
-            ),
-        )),
+        outcome = watching => return outcome,
+        Ok(()) = tokio::signal::ctrl_c() => {}
     }
+    let id = id.to_string();
+    Err(Failure::temporary(format!("{id} continues"))
+        .with_hint(Hint::command("", [command, "watch", &id], "shows it again"))
+        .with_hint(Hint::command("", [command, "cancel", &id], "ends it")))
 }
 
 /// Watches a batch. A batch that is held by a dead job waits for an operator, so the command continues to watch it.
@@ -166,7 +166,7 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) ->
         };
         let state = Some((view.state, view.counts.dead, view.skipped));
         if described != state {
-            notice = dead_jobs(queue, batch, &view).await;
+            notice = dead_jobs(queue, batch, &view, output.adviser()).await;
             described = state;
         }
         let waiting = match view.join {
@@ -201,7 +201,7 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) ->
 }
 
 /// Describes the first dead jobs that hold a batch or have ended it, and skips those that cannot be read.
-async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView) -> String {
+async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView, adviser: &Adviser) -> String {
     let ids = match (view.state, view.join) {
         (BatchState::Dead, Some(join)) => vec![join],
         (BatchState::Held | BatchState::Cancelled, _) if view.counts.dead > view.skipped => {
@@ -220,18 +220,18 @@ async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView) -> String {
         }
     }
     if let Some(more) = more {
-        let command = format!("`quorate batch results {}`", view.id);
-        lines += &advice::for_command(&format!("{more}; {command} lists all jobs\n"));
+        let results = adviser.command(["batch", "results", &view.id.to_string()]);
+        lines += &format!("{more}; {results} lists all jobs\n");
     }
-    let remedy = "`quorate jobs retry JOB` runs a dead job again";
-    let remedy = match view.state {
+    let retry = adviser.command(["jobs", "retry", "JOB"]);
+    let skip = adviser.command(["jobs", "skip", "JOB"]);
+    match view.state {
         BatchState::Held => {
-            format!("{remedy}, and `quorate jobs skip JOB` continues without it\n")
+            format!("{lines}{retry} runs a dead job again, and {skip} continues without it\n")
         }
-        BatchState::Dead => format!("{remedy}\n"),
-        _ => return lines,
-    };
-    lines + &advice::for_command(&remedy)
+        BatchState::Dead => format!("{lines}{retry} runs a dead job again\n"),
+        _ => lines,
+    }
 }
 
 /// Watches a job. The bar shows the progress that its worker reports.

@@ -1,12 +1,11 @@
 //! Sends REST requests, for the routes that the Rust clients do not cover.
 
 use crate::errors::{Exit, Failure, Outcome};
-use crate::tunnel;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method};
-use quorate_core::error::{Code, Error, ProblemBody};
+use quorate_core::error::{Code, Error, Hint, ProblemBody};
 use quorate_core::runtime::Settings;
 use quorate_core::token::BearerToken;
 use quorate_scatter_gather::pool::{Call, Host, Hosts, LeafUrl, Protocol, Reply};
@@ -27,8 +26,10 @@ pub(crate) struct Client {
     url: LeafUrl,
     host: Arc<Host>,
     token: Option<BearerToken>,
-    /// The option that selects the server, for messages.
-    option: &'static str,
+    /// The server as messages name it.
+    name: String,
+    /// The advice on how to select another server.
+    hint: Hint,
 }
 
 impl Client {
@@ -42,17 +43,19 @@ impl Client {
             host: hosts.host(&url, Protocol::Http2),
             url,
             token,
-            option: "--servers or QUORATE_SERVERS",
+            name: settings.server_name(server),
+            hint: Hint::setting("--servers or", "servers", "selects another server"),
         })
     }
 
     /// Returns a client of any HTTP server, without a token.
-    pub(crate) fn anonymous(hosts: &Hosts, url: LeafUrl, option: &'static str) -> Self {
+    pub(crate) fn anonymous(hosts: &Hosts, url: LeafUrl, option: &str) -> Self {
         Self {
             host: hosts.host(&url, Protocol::Auto),
+            name: url.to_string(),
             url,
             token: None,
-            option,
+            hint: Hint::new(format!("{option} selects another server")),
         }
     }
 
@@ -63,16 +66,16 @@ impl Client {
         mut headers: HeaderMap,
         body: Bytes,
     ) -> Outcome<Reply> {
-        let (url, option) = (&self.url, self.option);
+        let name = &self.name;
         if let Some(token) = &self.token {
             headers.insert(AUTHORIZATION, token.authorization());
         }
-        let mut target = format!("{}{path}", url.base());
+        let mut target = format!("{}{path}", self.url.base());
         if !target.starts_with('/') {
             target.insert(0, '/');
         }
         let target = target.parse::<PathAndQuery>();
-        let target = target.map_err(|error| Failure::config(format!("{url}: {error}")))?;
+        let target = target.map_err(|error| Failure::config(format!("{name}: {error}")))?;
         let call = Call {
             headers: Arc::new(headers),
             body,
@@ -81,11 +84,8 @@ impl Client {
         let reply = tokio::time::timeout(TIMEOUT, self.host.call(&call)).await;
         let reply = reply.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))?;
         reply.map_err(|error| {
-            let text = format!(
-                "no response from {url}: {}; is it running? {option} selects another server",
-                error.detail
-            );
-            Failure::new(Exit::Unavailable, text)
+            let text = format!("no response from {name}: {}; is it running?", error.detail);
+            Failure::new(Exit::Unavailable, text).with_hint(self.hint.clone())
         })
     }
 }
@@ -104,9 +104,10 @@ pub(crate) async fn send(
 
 /// Returns the JSON at a path.
 pub(crate) async fn get(settings: &Settings, server: &str, path: &str) -> Outcome<Value> {
-    let mut retries = match tunnel::is_used(settings) {
-        true => TUNNEL_RETRIES,
-        false => 0,
+    let mut retries = if settings.has_tunnel() {
+        TUNNEL_RETRIES
+    } else {
+        0
     };
     let reply = loop {
         let request = (Method::GET, path);

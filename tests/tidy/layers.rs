@@ -1,4 +1,4 @@
-//! Checks that each layer of `core` and of the work queue imports only the layers below it.
+//! Checks that each layer of `core`, of the work queue and of the command line imports only the layers below it.
 
 use std::collections::BTreeMap;
 
@@ -39,6 +39,31 @@ const WORK_QUEUE: &[&[&str]] = &[
     &["internal"],
     &["testing"],
     &["bin"],
+];
+
+/// The modules of `cli/src`, in the same form.
+const CLI: &[&[&str]] = &[
+    &["errors", "parse", "table"],
+    &["advice", "runtime"],
+    &["output"],
+    &[
+        "adapter",
+        "backup_source",
+        "confirm",
+        "download",
+        "pid1",
+        "rest",
+        "source",
+        "submit",
+    ],
+    &["tunnel"],
+    &["connect", "local"],
+    // The views show the inputs and the graph of a pipeline, whose commands print views.
+    &["view", "progress", "pipeline"],
+    &["contexts"],
+    &["doctor"],
+    &["args", "cmd", "help", "reference"],
+    &["main"],
 ];
 
 /// Returns each word of the `pub use` declarations, with the module from which the declaration exports.
@@ -97,6 +122,11 @@ fn a_layer_of_core_imports_only_lower_layers() {
 #[test]
 fn a_layer_of_the_work_queue_imports_only_lower_layers() {
     check("work-queue/src", WORK_QUEUE, &[]);
+}
+
+#[test]
+fn a_layer_of_the_command_line_imports_only_lower_layers() {
+    check("cli/src", CLI, &[]);
 }
 
 fn check(source: &str, layers: &[&[&str]], flattened: &[&str]) {

@@ -7,6 +7,7 @@ mod docs;
 mod exports;
 mod images;
 mod layers;
+mod messages;
 mod pure;
 
 use quorate_tidy::{ROOT, files, production, read};

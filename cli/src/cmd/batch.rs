@@ -170,7 +170,7 @@ impl Batch {
         };
         let view = batch.view().await.map_err(|error| {
             let failure = Failure::from(error.after_execution());
-            Failure::new(failure.exit, format!("{}: {failure}", batch.id()))
+            failure.within(batch.id())
         })?;
         output.print(&view)
     }

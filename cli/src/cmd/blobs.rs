@@ -7,7 +7,7 @@ use crate::output::Output;
 use crate::parse::{self, OrOff, or_off};
 use crate::view::Cleanup;
 use clap::{ArgGroup, Args, Subcommand};
-use quorate_core::error::Error;
+use quorate_core::error::{Error, Hint};
 
 /// Show, limit and free the space that the files of jobs use
 ///
@@ -57,9 +57,8 @@ Only files below quorate/CLUSTER_ID/ are deleted. The keep time of a file starts
 impl Blobs {
     pub(crate) async fn run(self, output: Output) -> Outcome {
         if self.target.local && matches!(self.command, Command::Configure { .. }) {
-            return Err(Failure::usage(
-                "the local state has no such settings; free its space with `quorate pipeline clean --local`",
-            ));
+            let hint = Hint::command("free its space with", ["pipeline", "clean"], "");
+            return Err(Failure::usage("the local state has no such settings").with_hint(hint));
         }
         let to = self.target.connect().await?;
         let client = to.queue.clone();
@@ -84,7 +83,12 @@ impl Blobs {
             }
             Command::Gc { dry_run } => {
                 let missing = || {
-                    Failure::config("set --blobs (QUORATE_BLOBS) to the blob store of the workers")
+                    let hint = Hint::setting(
+                        "set --blobs or",
+                        "blobs",
+                        "to the blob store of the workers",
+                    );
+                    Failure::config("no blob store is configured").with_hint(hint)
                 };
                 let store = to.existing_blobs().await?.ok_or_else(missing)?;
                 let usage = client.blobs(store).collect_blobs(dry_run).await?;

@@ -8,6 +8,7 @@ use crate::output::Output;
 use crate::parse;
 use crate::view::{AffectedJobs, by_state};
 use clap::Args;
+use quorate_core::error::Hint;
 use quorate_core::text::count;
 use quorate_work_queue::{JobId, JobSelection, Kind, Queue, State};
 
@@ -94,11 +95,11 @@ impl CancelOptions {
         {
             let letters = view.settings.dead_letter.as_ref();
             let letters = letters.map_or("QUEUE", |letters| letters.as_str());
-            output.notice(format!(
-                "All dead jobs of {queue} have moved to a dead-letter queue; `quorate queue cancel {letters}{} --origin {queue}` \
-                 cancels them there.",
-                self.filter.content_options()
-            ));
+            let mut arguments = ["queue", "cancel", letters].map(str::to_owned).to_vec();
+            arguments.extend(self.filter.content_options());
+            arguments.extend(["--origin".to_owned(), queue.clone()]);
+            let cancel = output.adviser().command(arguments);
+            output.notice(format!("All dead jobs of {queue} have moved to a dead-letter queue; {cancel} cancels them there."));
         }
     }
 
@@ -147,30 +148,39 @@ impl Confirmed {
         }
         if let Err(error) = to.queue.delete(&self.queue).await {
             let is_rejected = error.code.kind() == Kind::Rejected;
-            let mut failure = Failure::from(error);
-            if is_rejected && let Some(letters) = self.waiting_letters(&to.queue).await {
-                failure.message += &format!("\n{letters}");
+            let failure = Failure::from(error);
+            if is_rejected && self.has_waiting_letters(&to.queue).await {
+                return Err(self.with_letter_hints(failure));
             }
             return Err(failure);
         }
         output.deleted(&self.queue)
     }
 
-    /// Returns the sentence about the dead letters that wait in the queue, if there are any.
-    async fn waiting_letters(&self, client: &Queue) -> Option<String> {
-        let queue = &self.queue;
-        let view = client.inspect(queue).await.ok()?;
-        if !view.is_dead_letter_queue {
-            return None;
+    /// Whether dead letters wait in the queue. A failed request only costs the advice.
+    async fn has_waiting_letters(&self, client: &Queue) -> bool {
+        let view = client.inspect(&self.queue).await;
+        if !view.is_ok_and(|view| view.is_dead_letter_queue) {
+            return false;
         }
-        let causes = client.causes(queue).await.ok()?;
-        let has_letters = causes.items.iter().any(|cause| cause.dead_letters > 0);
-        has_letters.then(|| {
-            format!(
-                "Dead letters wait in {queue}; `quorate queue retry {queue} --to-origin` returns them to their queues, and \
-                 `quorate queue purge {queue}` discards them."
-            )
-        })
+        let causes = client.causes(&self.queue).await;
+        causes.is_ok_and(|causes| causes.items.iter().any(|cause| cause.dead_letters > 0))
+    }
+
+    fn with_letter_hints(&self, failure: Failure) -> Failure {
+        let queue = self.queue.as_str();
+        failure
+            .with_line(format!("Dead letters wait in {queue}."))
+            .with_hint(Hint::command(
+                "",
+                ["queue", "retry", queue, "--to-origin"],
+                "returns them to their queues",
+            ))
+            .with_hint(Hint::command(
+                "",
+                ["queue", "purge", queue],
+                "discards them",
+            ))
     }
 
     /// Fails if the cluster would refuse the deletion because of unfinished jobs.
@@ -181,14 +191,19 @@ impl Confirmed {
         let states = view.counts.by_state();
         if view.counts.unfinished() > 0 {
             let unfinished = states.into_iter().filter(|(state, _)| !state.is_final());
-            let remedy = self.waiting_letters(&to.queue).await;
-            let remedy = remedy.unwrap_or_else(|| {
-                format!("Let its workers finish, or run `quorate queue purge {queue}`.")
-            });
-            return Err(Failure::refused(format!(
-                "{cluster} has {} in {queue}, so that queue cannot be deleted. {remedy}",
+            let failure = Failure::refused(format!(
+                "{cluster} has {} in {queue}, so that queue cannot be deleted.",
                 by_state(unfinished)
-            )));
+            ));
+            if self.has_waiting_letters(&to.queue).await {
+                return Err(self.with_letter_hints(failure));
+            }
+            let hint = Hint::command(
+                "let its workers finish, or run",
+                ["queue", "purge", queue],
+                "",
+            );
+            return Err(failure.with_hint(hint));
         }
         let moved = match view.counts.dead.saturating_sub(view.held_dead) {
             0 => String::new(),

@@ -307,7 +307,10 @@ mod tests {
     fn existing_files_are_kept_unless_they_are_renewed() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
-        let output = Output::new(crate::output::Format::Table);
+        let output = Output::new(
+            crate::output::Format::Table,
+            crate::advice::Adviser::plain(),
+        );
         let hosts = |hosts: &[&str]| {
             hosts
                 .iter()
@@ -390,7 +393,10 @@ mod tests {
                 renew,
             };
             certs
-                .run(Output::new(crate::output::Format::Table))
+                .run(Output::new(
+                    crate::output::Format::Table,
+                    crate::advice::Adviser::plain(),
+                ))
                 .unwrap();
         };
         let path = |name: &str| dir.path().join(name);

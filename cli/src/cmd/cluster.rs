@@ -5,14 +5,14 @@ use super::backup::{Restore, Snapshot, UnsafeRecover, Verify};
 use super::certs::Certs;
 use super::members::Members;
 use crate::connect;
-use crate::contexts::{self, advice};
+use crate::contexts;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
 use crate::runtime::block_on;
 use crate::tunnel;
 use crate::view::{ClusterDocument, ContextCluster, DiskRow, LevelDocument, List, NodeRow};
 use clap::{Args, Subcommand};
-use quorate_core::error::{Code, Error};
+use quorate_core::error::{Code, Error, Hint};
 use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::service::ClusterService as _;
@@ -104,7 +104,7 @@ impl Cluster {
 async fn status(args: Status, output: Output) -> Outcome {
     let mut state = state(&connect::settings(&args.client)?, args.timeout).await?;
     for node in &mut state.document.nodes {
-        node.reason = advice::for_command(&node.reason);
+        node.reason = output.adviser().foreign(&node.reason);
     }
     output.print(&state.document)?;
     state.verdict
@@ -113,10 +113,12 @@ async fn status(args: Status, output: Output) -> Outcome {
 async fn status_of_all(args: Status, output: Output) -> Outcome {
     let timeout = args.timeout;
     let ask = async move |settings| summary(&tunnel::resolve(settings)?, timeout).await;
-    let answers = contexts::ask_all(&args.client.values, ask).await?;
+    let answers = contexts::ask_all(&args.client.values, output.adviser(), ask).await?;
     let rows = answers.into_iter().map(|(context, answer)| {
-        let mut row = answer.unwrap_or_else(|it| ContextCluster::default().with_error(Some(it)));
-        row.error = row.error.map(|it| advice::adapted(&it, &context));
+        let mut row =
+            answer.unwrap_or_else(|problem| ContextCluster::default().with_error(Some(problem)));
+        let adviser = output.adviser().in_context(&context);
+        row.error = row.error.map(|problem| adviser.foreign(&problem));
         row.context = context;
         row
     });
@@ -142,7 +144,7 @@ async fn summary(settings: &Settings, timeout: Duration) -> Outcome<ContextClust
             let reasons = String::from_iter(state.document.reasons());
             Some(format!("no server is ready and knows a leader{reasons}"))
         }
-        Err(failure) => Some(failure.message),
+        Err(failure) => Some(failure.to_string()),
     };
     Ok(ContextCluster::from(&state.newest).with_error(error))
 }
@@ -160,7 +162,10 @@ async fn state(settings: &Settings, timeout: Duration) -> Outcome<State> {
     let config = settings.cluster()?;
     let responses = connect::describe_each(&config, timeout).await;
     let responses = responses.into_iter().map(|it| it.map(|(_, state)| state));
-    let servers = config.servers.iter().map(|it| tunnel::shown(it));
+    let servers = config
+        .servers
+        .iter()
+        .map(|server| settings.server_name(server));
     let responses = Vec::from_iter(servers.zip(responses));
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
     let has_no_cluster = errors.clone().any(|it| it.code == Code::Unimplemented);
@@ -170,10 +175,7 @@ async fn state(settings: &Settings, timeout: Duration) -> Outcome<State> {
         .max_by_key(|it| it.config_index)
         .and_then(difference_from_pods);
     let mut clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());
-    let advice = match clusters.any(lacks_majority) {
-        true => format!("; {LOST_MAJORITY}"),
-        false => String::new(),
-    };
+    let has_lost_majority = clusters.any(lacks_majority);
     let mixture = mixture(&responses);
     let (newest, document) = (newest(&responses), document(responses));
     let serves = document.leader.is_some() && document.nodes.iter().any(|node| node.ready);
@@ -188,12 +190,12 @@ async fn state(settings: &Settings, timeout: Duration) -> Outcome<State> {
         };
         Err(Error::new(Code::Unauthenticated, problem).into())
     } else {
-        Err(Failure::new(
-            Exit::Unavailable,
-            format!(
-                "no server that responds is ready and knows a leader; see the reasons above, or pass other members with --servers{advice}"
-            ),
-        ))
+        let problem = "no server that responds is ready and knows a leader; see the reasons above, or pass other members with --servers";
+        let mut failure = Failure::new(Exit::Unavailable, problem);
+        if has_lost_majority {
+            failure = failure.with_hint(Hint::new(LOST_MAJORITY));
+        }
+        Err(failure)
     };
     Ok(State {
         document,
@@ -332,10 +334,9 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
             let cluster = match response {
                 Ok(cluster) => cluster,
                 Err(error) => {
-                    // The server's address is removed from the error text, because the row already shows it.
-                    let reason = error.detail.split_once(" reports: ");
-                    let reason = reason.map_or(&*error.detail, |(_, reason)| reason);
-                    return NodeRow::unknown(Some(server), reason.to_owned());
+                    // The row already shows the server.
+                    let reason = error.detail_without_server().to_owned();
+                    return NodeRow::unknown(Some(server), reason);
                 }
             };
             if cluster.node_id == 0 {

@@ -1,5 +1,6 @@
 //! `quorate config`: the current settings, the documentation of all settings, and the roles of clients.
 
+use crate::advice::Adviser;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::rest;
@@ -227,7 +228,7 @@ impl From<&roles::Client> for Client {
 impl Document for Clients {}
 
 impl Render for Clients {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let mut table = Table::new(&["PRINCIPAL", "ROLE", "NAMES", "MAY"]);
         for Client { principal, roles } in &self.clients {
             if roles.is_empty() {
@@ -270,7 +271,7 @@ impl CurrentSettings {
 impl Document for CurrentSettings {}
 
 impl Render for CurrentSettings {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let mut table = Table::of(&self.settings)
             .column("SETTING", |row| row.name)
             .column("VALUE", |row| or_dash(row.value.as_ref()));
@@ -315,7 +316,7 @@ impl SettingDocs {
 impl Document for SettingDocs {}
 
 impl Render for SettingDocs {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         Table::of(&self.settings)
             .column("VARIABLE", |row| row.env)
             .column("FLAG", |row| format!("{} {}", row.flag, row.value))

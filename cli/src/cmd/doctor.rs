@@ -1,18 +1,19 @@
 //! `quorate doctor`: collects the facts about this host, the servers and their cluster. `crate::doctor` has the rules.
 
+use crate::advice::Adviser;
 use crate::connect;
-use crate::contexts::{self, advice, queues};
-use crate::doctor::{Finding, Hint, Report, Survey};
+use crate::contexts::{self, queues};
+use crate::doctor::{Anomaly, Finding, Report, Survey};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::rest;
 use crate::table::Table;
 use crate::tunnel;
-use crate::view::{QUOTA_PROBLEM, QUOTA_REMEDY};
+use crate::view::{QUOTA_PROBLEM, quota_hint};
 use clap::Args;
 use futures::future::join_all;
 use quorate_core::client;
-use quorate_core::error::{Code, Error};
+use quorate_core::error::{Code, Error, Hint};
 use quorate_core::node::HostSettings;
 use quorate_core::node::backup::BucketLocation;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
@@ -33,8 +34,6 @@ const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The subject of the findings about the settings and the host of this process.
 const HERE: &str = "this host";
-
-const STORE_REMEDY: &str = "start the store, or correct `QUORATE_STORE` and its credentials";
 
 /// Find the problems of a host or a cluster, and their fixes
 ///
@@ -61,10 +60,14 @@ pub(crate) struct Doctor {
 impl Doctor {
     pub(crate) async fn run(self, output: Output) -> Outcome {
         let report = if self.all_contexts {
-            examine_all(&self.flags).await?
+            examine_all(&self.flags, output.adviser()).await?
         } else {
             match Settings::load(Pattern::WorkQueue, &self.flags.values) {
-                Ok(settings) => report_on(&settings).await.0,
+                Ok(settings) => {
+                    let (mut report, _) = report_on(&settings).await;
+                    report.render_advice(output.adviser());
+                    report
+                }
                 Err(failure) => {
                     let mut report = new_report();
                     wrong_settings(&failure.message, &mut report);
@@ -91,22 +94,11 @@ fn new_report() -> Report {
 async fn report_on(settings: &Settings) -> (Report, Option<Survey>) {
     let mut report = new_report();
     let survey = Box::pin(examine(settings, &mut report)).await;
-    for finding in &mut report.findings {
-        finding.subject = tunnel::shown(&finding.subject);
-        finding.problem = tunnel::shown(&finding.problem);
-        if let Some(context) = &settings.context {
-            finding.problem = advice::adapted(&finding.problem, context);
-            finding.remedy = advice::adapted(&finding.remedy, context);
-        }
-    }
-    for part in &mut report.examined {
-        *part = tunnel::shown(part);
-    }
     (report, survey)
 }
 
 /// Examines each context, and compares their clusters.
-async fn examine_all(flags: &ServeFlags) -> Outcome<Report> {
+async fn examine_all(flags: &ServeFlags, adviser: &Adviser) -> Outcome<Report> {
     let ask = async |settings: Settings| {
         let (mut report, mut survey) = report_on(&settings).await;
         if let Some(survey) = &mut survey
@@ -114,17 +106,18 @@ async fn examine_all(flags: &ServeFlags) -> Outcome<Report> {
         {
             let problem = format!("its queues cannot be compared with others: {failure}");
             let remedy = "correct that cause, and repeat the command";
-            report.add("servers", "cluster", &tunnel::shown(&problem), remedy);
+            report.add("servers", "cluster", &problem, remedy);
         }
         Ok((report, survey))
     };
     let (mut all, mut surveys) = (Report::default(), Vec::new());
-    for (context, answer) in contexts::ask_all(&flags.values, ask).await? {
-        let (report, survey) = answer.unwrap_or_else(|problem| {
+    for (context, answer) in contexts::ask_all(&flags.values, adviser, ask).await? {
+        let (mut report, survey) = answer.unwrap_or_else(|problem| {
             let mut report = new_report();
             report.add("settings", HERE, &problem, "correct or remove the context");
             (report, None)
         });
+        report.render_advice(&adviser.in_context(&context));
         all.merge(&context, report);
         surveys.extend(survey.map(|it| Survey { context, ..it }));
     }
@@ -155,10 +148,19 @@ async fn read_work(settings: Settings, survey: &mut Survey, report: &mut Report)
 }
 
 fn server_timeout(settings: &Settings) -> Duration {
-    match tunnel::is_used(settings) {
-        true => TUNNEL_TIMEOUT,
-        false => TIMEOUT,
+    if settings.has_tunnel() {
+        TUNNEL_TIMEOUT
+    } else {
+        TIMEOUT
     }
+}
+
+fn store_hint() -> Hint {
+    Hint::setting(
+        "start the store, or correct",
+        "store",
+        "and its credentials",
+    )
 }
 
 fn wrong_settings(problem: &str, report: &mut Report) {
@@ -189,8 +191,12 @@ async fn examine(settings: &Settings, report: &mut Report) -> Option<Survey> {
         let store = Blobs::open_existing_with(&url.0, |it| settings.blobs_variable(it));
         let checked = async { store?.check().await };
         if let Err(error) = checked.await {
-            let remedy = "create or start the store, or correct `QUORATE_BLOBS` and the variables of its service";
-            report.add("blobs", HERE, &error.to_string(), remedy);
+            let hint = Hint::setting(
+                "create or start the store, or correct",
+                "blobs",
+                "and the variables of its service",
+            );
+            report.advise("blobs", HERE, &error.to_string(), &[hint]);
         }
     }
     if is_node {
@@ -206,8 +212,12 @@ async fn examine(settings: &Settings, report: &mut Report) -> Option<Survey> {
         let settings = &match tunnel::resolve(settings.clone()) {
             Ok(settings) => settings,
             Err(failure) => {
-                let remedy = "correct `QUORATE_SERVERS`, the release, or the access of kubectl";
-                report.add("servers", HERE, &failure.message, remedy);
+                let hint = Hint::setting(
+                    "correct",
+                    "servers",
+                    ", the release, or the access of kubectl",
+                );
+                report.advise("servers", HERE, &failure.to_string(), &[hint]);
                 return None;
             }
         };
@@ -243,7 +253,7 @@ async fn examine_store(settings: &Settings, report: &mut Report) -> bool {
     };
     report.examined.push("the store".to_owned());
     if let Some(problem) = problem {
-        report.add("store", HERE, &problem, STORE_REMEDY);
+        report.advise("store", HERE, &problem, &[store_hint()]);
     }
     true
 }
@@ -259,8 +269,13 @@ async fn examine_sidecar(settings: &Settings, server: &str, report: &mut Report)
     if let Err(failure) = probe.await
         && failure.exit == Exit::Unavailable
     {
-        let problem = failure.without_cluster().message;
-        report.add("store", server, &problem, STORE_REMEDY);
+        let problem = failure.without_cluster().to_string();
+        report.advise(
+            "store",
+            &settings.server_name(server),
+            &problem,
+            &[store_hint()],
+        );
     }
 }
 
@@ -313,7 +328,7 @@ async fn examine_peers(settings: &Settings, report: &mut Report) {
 }
 
 /// Returns the hints of a server.
-async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
+async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Anomaly>> {
     let page = tokio::time::timeout(
         server_timeout(settings),
         rest::get(settings, server, "/v1/hints"),
@@ -328,14 +343,15 @@ async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
 async fn examine_servers(
     settings: &Settings,
     config: &client::Config,
-    hints: &[Outcome<Vec<Hint>>],
+    hints: &[Outcome<Vec<Anomaly>>],
     report: &mut Report,
 ) -> Option<Survey> {
     let mut clusters = BTreeMap::new();
     let responses = connect::describe_each(config, server_timeout(settings)).await;
     let responses = responses.into_iter().zip(hints);
     for (server, (response, hints)) in config.servers.iter().zip(responses) {
-        report.examined.push(server.clone());
+        let name = settings.server_name(server);
+        report.examined.push(name.clone());
         // Whether a failure to read the hints of this server is a finding.
         let needs_hints = |failure: &Failure| match &response {
             // It is not a finding if the client lacks the role to read hints.
@@ -347,15 +363,23 @@ async fn examine_servers(
             && needs_hints(failure)
         {
             let problem = format!("its hints cannot be read: {failure}");
-            let remedy = "correct `QUORATE_SERVERS` or the role of this client, or read the log of the server";
-            report.add("servers", server, &problem, remedy);
+            let hint = Hint::setting(
+                "correct",
+                "servers",
+                "or the role of this client, or read the log of the server",
+            );
+            report.advise("servers", &name, &problem, &[hint]);
         }
         match response {
-            Ok((_, cluster)) if cluster.cluster_id.is_empty() => report.add(
+            Ok((_, cluster)) if cluster.cluster_id.is_empty() => report.advise(
                 "membership",
-                server,
+                &name,
                 "it is not a member of a cluster yet",
-                "start all initial peers, or run the `quorate cluster add` that its log names",
+                &[Hint::command(
+                    "start all initial peers, or run the",
+                    ["cluster", "add"],
+                    "that its log names",
+                )],
             ),
             // One server of each cluster is kept, to collect the facts of all members. One that knows the leader is preferred,
             // because it is probably connected to most others.
@@ -369,7 +393,7 @@ async fn examine_servers(
             Err(error) if error.code == Code::Unimplemented => {
                 examine_sidecar(settings, server, report).await;
             }
-            Err(error) => unusable(server, &error, report),
+            Err(error) => unusable(&name, &error, report),
         }
     }
     if clusters.len() > 1 {
@@ -378,11 +402,15 @@ async fn examine_servers(
                 .iter()
                 .map(|(id, (server, ..))| format!("{server} belongs to cluster {id}")),
         );
-        report.add(
+        report.advise(
             "servers",
             HERE,
             &list.join(", but "),
-            "set `QUORATE_SERVERS` to the servers of one cluster",
+            &[Hint::setting(
+                "set",
+                "servers",
+                "to the servers of one cluster",
+            )],
         );
         return None;
     }
@@ -393,7 +421,7 @@ async fn examine_servers(
     };
     let (facts, is_full) = tokio::join!(client.facts(), is_quota_reached(settings, server));
     if is_full {
-        report.add("blob_quota", "cluster", QUOTA_PROBLEM, QUOTA_REMEDY);
+        report.advise("blob_quota", "cluster", QUOTA_PROBLEM, &[quota_hint()]);
     }
     match facts {
         Ok(found) => {
@@ -404,7 +432,7 @@ async fn examine_servers(
         }
         // A missing role is not a finding. The report then does not list the cluster as examined.
         Err(error) if error.code == Code::Forbidden => {}
-        Err(error) => unusable(server, &error, report),
+        Err(error) => unusable(&settings.server_name(server), &error, report),
     }
     Some(survey)
 }
@@ -420,21 +448,25 @@ async fn is_quota_reached(settings: &Settings, server: &str) -> bool {
 }
 
 fn unusable(server: &str, error: &Error, report: &mut Report) {
-    let remedy = match error.code {
-        Code::Unauthenticated => {
-            "set `QUORATE_SERVERS_TOKEN_FILE` to a file with a token of the server"
-        }
-        _ => {
-            "start the server with `quorate serve`, or correct `QUORATE_SERVERS` and the certificates"
-        }
+    let hint = match error.code {
+        Code::Unauthenticated => Hint::setting(
+            "set",
+            "servers_token_file",
+            "to a file with a token of the server",
+        ),
+        _ => Hint::setting(
+            "start the server with `quorate serve`, or correct",
+            "servers",
+            "and the certificates",
+        ),
     };
-    report.add("servers", server, &error.detail, remedy);
+    report.advise("servers", server, &error.detail, &[hint]);
 }
 
 impl Document for Report {}
 
 impl Render for Report {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let mut table = Table::fields();
         for it in &self.findings {
             let contexts = match &it.contexts[..] {

@@ -3,9 +3,9 @@
 use crate::errors::Failure;
 use crate::output::Output;
 use crate::parse;
-use crate::pipeline::watch::release::quoted;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use quorate_core::error::Hint;
 use quorate_work_queue::{Code, Error, JobFilter, Name, Queue, State};
 use std::sync::Arc;
 
@@ -59,14 +59,14 @@ impl FilterOptions {
             .await
             .is_ok_and(|jobs| jobs.is_empty())
         {
-            output.notice(format!(
-                "{queue} has no cause {cause}; `quorate queue causes {queue}` shows the current ones."
-            ));
+            let hint = Hint::command("", ["queue", "causes", queue], "shows the current ones");
+            let statement = format!("{queue} has no cause {cause}");
+            output.notice(output.adviser().remark(&statement, &hint) + ".");
         }
     }
 
-    /// Returns the options that select by the content of a job, for a suggested command. Each follows a space.
-    pub(super) fn content_options(&self) -> String {
+    /// Returns the options that select by the content of a job, for a suggested command.
+    pub(super) fn content_options(&self) -> Vec<String> {
         let label = self.label.as_ref();
         let label = label.map(|(key, value)| format!("{key}={value}"));
         let options = [
@@ -75,14 +75,18 @@ impl FilterOptions {
             ("cause", &self.cause),
             ("label", &label),
         ];
-        let mut text = String::new();
+        let mut arguments = Vec::new();
         for (name, value) in options {
-            if let Some(value) = value {
-                let separator = if value.starts_with('-') { '=' } else { ' ' };
-                text += &format!(" --{name}{separator}{}", quoted(value));
+            match value {
+                // As a separate argument, this value would be taken for a flag.
+                Some(value) if value.starts_with('-') => {
+                    arguments.push(format!("--{name}={value}"));
+                }
+                Some(value) => arguments.extend([format!("--{name}"), value.clone()]),
+                None => {}
             }
         }
-        text
+        arguments
     }
 }
 
@@ -103,8 +107,15 @@ pub(super) fn search_failure(error: Error) -> Failure {
     if error.code != Code::Unimplemented {
         return error.into();
     }
-    Failure::refused(
-        "these servers cannot search or group jobs; upgrade them, and run `quorate cluster upgrade`. Until then, \
-         `quorate jobs list QUEUE --all | grep TEXT` searches the errors and the payloads",
-    )
+    Failure::refused("these servers cannot search or group jobs")
+        .with_hint(Hint::command(
+            "upgrade them, and run",
+            ["cluster", "upgrade"],
+            "",
+        ))
+        .with_hint(Hint::command(
+            "until then, search the output of",
+            ["jobs", "list", "QUEUE", "--all"],
+            "with grep",
+        ))
 }

@@ -5,11 +5,11 @@ use super::outputs::Outputs;
 use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
-use crate::pipeline::watch::release::quoted;
 use crate::progress::{print_events, watch_job};
 use crate::view::Page;
 use clap::{Args, Subcommand};
-use quorate_core::text::on_one_line;
+use quorate_core::error::Hint;
+use quorate_core::text::{on_one_line, shell_word};
 use quorate_work_queue::machine::{JobId, Position};
 
 /// List, show, cancel and retry jobs; fetch their results
@@ -99,7 +99,7 @@ fn job_id(text: &str) -> Result<JobId, String> {
         format!(
             "this is not a job ID, which looks like j10000000000000007. To find a job by a text in its payload, run \
              `quorate jobs list QUEUE --payload-contains={}`",
-            quoted(&on_one_line(text))
+            shell_word(&on_one_line(text))
         )
     })
 }
@@ -140,10 +140,15 @@ impl Jobs {
                 if page.items.is_empty() {
                     filter.report_unknown_cause(client, queue, output).await;
                 }
-                if page.items.iter().any(|job| !job.error().is_empty()) {
-                    output.note(format!(
-                        "`quorate queue causes {queue}` groups the failed jobs by their whole errors."
-                    ));
+                let hint = Hint::command(
+                    "",
+                    ["queue", "causes", queue],
+                    "groups the failed jobs by their whole errors.",
+                );
+                if page.items.iter().any(|job| !job.error().is_empty())
+                    && let Some(note) = output.adviser().hint(&hint)
+                {
+                    output.note(note);
                 }
                 return Ok(());
             }
@@ -157,12 +162,14 @@ impl Jobs {
                 _ => Ok(()),
             };
             if let Err(error) = done {
-                let failure = Failure::from(error);
-                let text = format!("{job}: {failure}");
+                let failure = Failure::from(error).within(job);
                 // The loop continues with the other jobs, and all failures are reported together.
                 failed = Some(match failed {
-                    Some(first) => Failure::new(first.exit, format!("{first}\n{text}")),
-                    None => Failure::new(failure.exit, text),
+                    Some(first) => {
+                        let both = first.with_line(failure.message);
+                        failure.hints.into_iter().fold(both, Failure::with_hint)
+                    }
+                    None => failure,
                 });
             }
         }

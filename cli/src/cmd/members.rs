@@ -6,7 +6,7 @@ use crate::output::Output;
 use crate::view::MembersDocument;
 use clap::{Args, Subcommand};
 use quorate_core::client::Cluster;
-use quorate_core::error::{Error, Kind};
+use quorate_core::error::{Error, Hint, Kind};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::Principal;
@@ -221,8 +221,10 @@ async fn change(
     }
     output.print(&MembersDocument::from(&state))?;
     if is_pending(&state) {
-        let problem = "the change is not complete yet, and continues; `quorate cluster status` shows the members that delay it";
-        return Err(Failure::temporary(problem));
+        let hint = Hint::command("", ["cluster", "status"], "shows the members that delay it");
+        return Err(
+            Failure::temporary("the change is not complete yet, and continues").with_hint(hint),
+        );
     }
     if !is_applied(&request, before, &state) {
         let problem = "another request has cancelled the change; keep the nodes of all listed members running";

@@ -47,10 +47,15 @@ impl Options {
         let from = settings.context.clone().ok_or_else(|| {
             Failure::usage("name the cluster that has the queue with --context (QUORATE_CONTEXT)")
         })?;
-        let to = Connection::of_context(&self.to_context)?;
+        let in_target = |failure| Failure {
+            context: Some(self.to_context.clone()),
+            ..failure
+        };
+        let to = Connection::of_context(&self.to_context).map_err(in_target)?;
         let source = Box::pin(source(&from, Connection::of_cluster(settings)?)).await?;
-        let target = Box::pin(target(&self.to_context, to)).await?;
-        let failure = |error, state: &str| failure(self.with_context(error, &from), state);
+        let target = Box::pin(target(&self.to_context, to))
+            .await
+            .map_err(in_target)?;
         let mut screen = Screen::new(output);
         let progress = |read, all| screen.show(read, all, "checked");
         let plan = Box::pin(Plan::new(&self.queue, source, target, progress)).await;
@@ -80,21 +85,6 @@ impl Options {
             ));
         }
         self.report(&from, totals, 0, &screen, output)
-    }
-
-    /// Adds the context to the command in a remedy, because the same ID can mean other work in the default cluster.
-    fn with_context(&self, mut error: Error, from: &str) -> Error {
-        let to = self.to_context.as_str();
-        let context = if error.detail.split(": ").any(|part| part == to) {
-            to
-        } else {
-            from
-        };
-        if !error.detail.contains("--context") {
-            let command = format!("`quorate --context {context} ");
-            error.detail = error.detail.replace("`quorate ", &command);
-        }
-        error
     }
 
     async fn steps(
@@ -241,10 +231,11 @@ fn interrupted() -> Error {
     Error::new(Code::Stopped, "interrupted").outcome(Kind::Retryable)
 }
 
-/// `state` replaces the usual advice, which is about one request.
+/// `state` replaces the general hints, which are about one request.
 fn failure(error: Error, state: &str) -> Failure {
-    let message = format!("{}\n{state}", error.detail);
-    Failure::new(Failure::from(error).exit, message)
+    Failure::from(error)
+        .without_hints_for(Code::ALL)
+        .with_line(state)
 }
 
 async fn source(name: &str, connection: Connection) -> Outcome<Cluster> {
@@ -284,10 +275,9 @@ async fn target(name: &str, connection: Connection) -> Outcome<Cluster> {
 
 /// Fails unless the cluster responds, because a missing blob store is reported only for a job with files.
 async fn check(name: &str, connection: &Connection) -> Outcome {
-    connection.queue.blob_store().await.map_err(|mut error| {
-        error.detail = format!("{name}: {}", error.detail);
-        failure(error, "Nothing was changed.")
-    })?;
+    let response = connection.queue.blob_store().await;
+    response
+        .map_err(|error| failure(error.in_context(name), "Nothing was changed.").within(name))?;
     Ok(())
 }
 
@@ -297,7 +287,7 @@ fn cluster(name: &str, connection: Connection, blobs: Outcome<Option<Blobs>>) ->
         client: connection.queue,
         served: None,
         memory: None,
-        blobs: blobs.map_err(|failure| Error::not_found(failure.message)),
+        blobs: blobs.map_err(|failure| Error::not_found(failure.to_string()).in_context(name)),
     }
 }
 

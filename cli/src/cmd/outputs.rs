@@ -1,5 +1,6 @@
 //! `quorate jobs outputs`: copies the files and results of jobs to a directory.
 
+use crate::advice::Adviser;
 use crate::connect::Connection;
 use crate::download;
 use crate::errors::{Failure, Outcome};
@@ -148,7 +149,7 @@ struct WrittenFile {
 impl Document for WrittenFiles {}
 
 impl Render for WrittenFiles {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         Table::of(&self.files)
             .column("JOB", |file| file.job_id)
             .column("FILE", |file| file.path.display())

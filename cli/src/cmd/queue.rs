@@ -183,7 +183,7 @@ impl Queue {
                 if queues.is_empty() {
                     output.note("There are no queues. The first job of a queue creates it.");
                 }
-                let note = failed_note(&queues);
+                let note = failed_note(&queues, output.adviser());
                 output.print(&List(queues))?;
                 if let Some(note) = note {
                     output.note(note);

@@ -2,6 +2,7 @@
 
 use super::filter::FilterOptions;
 use super::origins;
+use crate::advice::Adviser;
 use crate::confirm::{can_ask, cluster_name, confirm};
 use crate::connect::Connection;
 use crate::errors::Outcome;
@@ -87,7 +88,7 @@ impl RetryOptions {
                 .report_unknown_cause(client, &self.queue, output)
                 .await;
         }
-        if let Ok(Some(advice)) = self.jobs_left_out(client, jobs).await {
+        if let Ok(Some(advice)) = self.jobs_left_out(client, jobs, output.adviser()).await {
             output.notice(advice);
         }
         Ok(())
@@ -119,14 +120,14 @@ impl RetryOptions {
     async fn report_deleted_origins(&self, client: &Queue, source: &QueueView, output: Output) {
         let deleted = origins::deleted(client, &self.queue, self.filter.origin.as_ref()).await;
         // After the deletion of its last origin, a queue is no dead-letter queue, and only their state selects its letters.
-        let state = if source.is_dead_letter_queue {
-            ""
+        let state: &[&str] = if source.is_dead_letter_queue {
+            &[]
         } else {
-            "--state ready "
+            &["--state", "ready"]
         };
         for origin in deleted.unwrap_or_default() {
-            let command =
-                self.command(&self.queue, &format!("{state}--origin {origin} --to QUEUE"));
+            let options = [state, &["--origin", origin.as_str(), "--to", "QUEUE"]].concat();
+            let command = self.command(output.adviser(), &self.queue, &options);
             output.notice(format!(
                 "The queue {origin} no longer exists, so its dead letters stay in {}; {command} moves them.",
                 self.queue
@@ -143,18 +144,31 @@ impl RetryOptions {
     }
 
     /// Returns this command for a queue, with `options` in place of the state and the target.
-    fn command(&self, queue: &str, options: &str) -> String {
-        let filter = self.filter.content_options();
-        let mut command = format!("quorate queue retry {queue}{filter} {options}");
-        command.extend(self.older_than.map(|ms| format!(" --older-than {ms}ms")));
-        command.extend(self.max.map(|max| format!(" --max {max}")));
-        command.extend(self.rate.map(|rate| format!(" --rate {rate}")));
-        command.extend(self.dry_run.then_some(" --dry-run"));
-        format!("`{command}`")
+    fn command(&self, adviser: &Adviser, queue: &str, options: &[&str]) -> String {
+        let mut arguments = ["queue", "retry", queue].map(str::to_owned).to_vec();
+        arguments.extend(self.filter.content_options());
+        arguments.extend(options.iter().map(|option| (*option).to_owned()));
+        let limits = [
+            ("--older-than", self.older_than.map(|ms| format!("{ms}ms"))),
+            ("--max", self.max.map(|max| max.to_string())),
+            ("--rate", self.rate.map(|rate| rate.to_string())),
+        ];
+        for (flag, value) in limits {
+            if let Some(value) = value {
+                arguments.extend([flag.to_owned(), value]);
+            }
+        }
+        arguments.extend(self.dry_run.then(|| "--dry-run".to_owned()));
+        adviser.command(arguments)
     }
 
     /// Returns the command for the failed jobs that the user may have meant too. `jobs` is the number of the selected ones.
-    async fn jobs_left_out(&self, client: &Queue, jobs: u64) -> Result<Option<String>, Error> {
+    async fn jobs_left_out(
+        &self,
+        client: &Queue,
+        jobs: u64,
+        adviser: &Adviser,
+    ) -> Result<Option<String>, Error> {
         if self.filter.state.is_some() || self.to_origin || self.filter.origin.is_some() {
             return Ok(None);
         }
@@ -163,12 +177,12 @@ impl RetryOptions {
         let mut lines = Vec::new();
         if jobs == 0 && view.counts.ready > 0 {
             if view.is_dead_letter_queue {
-                let command = self.command(queue, "--to-origin");
+                let command = self.command(adviser, queue, &["--to-origin"]);
                 lines.push(format!(
                     "{queue} is a dead-letter queue; {command} returns each job to the queue from which it came."
                 ));
             } else if self.begins_with_moved_job(client).await? {
-                let command = self.command(queue, "--state ready --to QUEUE");
+                let command = self.command(adviser, queue, &["--state", "ready", "--to", "QUEUE"]);
                 lines.push(format!(
                     "The jobs in a dead-letter queue are ready; {command} moves them."
                 ));
@@ -177,7 +191,7 @@ impl RetryOptions {
         if let Some(letters) = &view.settings.dead_letter
             && view.counts.dead > view.held_dead
         {
-            let command = self.command(letters.as_str(), &format!("--origin {queue}"));
+            let command = self.command(adviser, letters.as_str(), &["--origin", queue]);
             lines.push(format!(
                 "The dead jobs of {queue} move to {letters}; {command} returns them."
             ));
@@ -190,7 +204,7 @@ impl RetryOptions {
                 lines.push(format!(
                     "This leaves out {} in a backoff, which {} ends.",
                     count(delayed, "job"),
-                    self.command(queue, "--state delayed")
+                    self.command(adviser, queue, &["--state", "delayed"])
                 ));
             }
         }

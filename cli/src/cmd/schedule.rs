@@ -102,7 +102,8 @@ impl Schedules {
             Command::List => {
                 let schedules = client.schedules().await?;
                 if schedules.is_empty() {
-                    output.note("There are no schedules. `quorate schedule set` creates one.");
+                    let set = output.adviser().command(["schedule", "set"]);
+                    output.note(format!("There are no schedules. {set} creates one."));
                 }
                 return output.print(&List(schedules));
             }

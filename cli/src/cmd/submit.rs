@@ -2,6 +2,7 @@
 
 use super::batch::Options;
 use super::queue::note_if_queue_is_new;
+use crate::advice::Adviser;
 use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
@@ -15,6 +16,7 @@ use crate::submit::{Jobs, Source, Template};
 use crate::table::Table;
 use clap::Args;
 use quorate_core::clock;
+use quorate_core::error::Hint;
 use quorate_core::output::Destination;
 use quorate_core::retry::lacks_room;
 use quorate_core::runtime::settings::ClientFlags;
@@ -129,9 +131,12 @@ impl Submit {
             return Err(Failure::usage("--join and --key need --batch"));
         }
         if self.watch && !self.batch {
-            return Err(Failure::usage(
-                "--watch needs --batch; to watch a single job, pass its ID to `quorate jobs watch`",
-            ));
+            let hint = Hint::command(
+                "to watch a single job, pass its ID to",
+                ["jobs", "watch"],
+                "",
+            );
+            return Err(Failure::usage("--watch needs --batch").with_hint(hint));
         }
         self.queue()?;
         let jobs = self.jobs()?;
@@ -151,9 +156,9 @@ impl Submit {
 
     fn queue(&self) -> Outcome<&str> {
         self.queue.as_ref().map(Name::as_str).ok_or_else(|| {
-            Failure::usage(
-                "the queue is missing, because all words after --glob are patterns; write `quorate submit QUEUE --glob PATTERN`",
-            )
+            let hint = Hint::command("write", ["submit", "QUEUE", "--glob", "PATTERN"], "");
+            Failure::usage("the queue is missing, because all words after --glob are patterns")
+                .with_hint(hint)
         })
     }
 
@@ -296,22 +301,25 @@ impl Submit {
     /// Extends the message of a failure with the number of jobs that were enqueued, and with advice on how to continue.
     fn interrupted(&self, submitted: &Submitted, failure: Failure) -> Failure {
         let count = submitted.jobs.len();
-        let next = match &submitted.batch {
+        let hint = match &submitted.batch {
             None if count == 0 => return failure,
-            Some(batch) if self.options.key.is_some() => {
-                format!("batch {batch} is not sealed; run the same command again to continue")
-            }
-            Some(batch) => format!(
-                "batch {batch} is not sealed; cancel it with `quorate batch cancel {batch}`"
+            Some(batch) if self.options.key.is_some() => Hint::new(format!(
+                "batch {batch} is not sealed; run the same command again to continue"
+            )),
+            Some(batch) => Hint::command(
+                &format!("batch {batch} is not sealed; cancel it with"),
+                ["batch", "cancel", &batch.to_string()],
+                "",
             ),
             None if self.dedupe.is_some() => {
-                "run the same command again; --dedupe prevents duplicates".to_owned()
+                Hint::new("run the same command again; --dedupe prevents duplicates")
             }
-            None => "submit only the others again".to_owned(),
+            None => Hint::new("submit only the others again"),
         };
         let count = text::count(count as u64, "job");
-        let text = format!("{failure}\nEnqueued {count} before this failure: {next}");
-        Failure::new(failure.exit, text)
+        failure
+            .with_line(format!("Enqueued {count} before this failure."))
+            .with_hint(hint)
     }
 }
 
@@ -362,7 +370,7 @@ struct Row {
 impl Document for Submitted {}
 
 impl Render for Submitted {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let table = Table::of(&self.jobs)
             .column("JOB", |row| &row.id)
             .column("NEW", |row| if row.duplicate { "no" } else { "yes" })

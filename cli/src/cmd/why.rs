@@ -1,5 +1,6 @@
 //! `quorate why`: the rules that hold work back.
 
+use crate::advice::Adviser;
 use crate::connect::{Connection, Target};
 use crate::doctor::{MEMORY_HINT, largest_queues};
 use crate::errors::{Failure, Outcome};
@@ -9,6 +10,7 @@ use crate::progress::{CHILDREN_MAX, DEAD_MAX};
 use crate::view::{List, Reason, more_dead, unskipped_dead};
 use clap::Args;
 use quorate_core::client::Cluster;
+use quorate_core::error::Hint;
 use quorate_core::runtime::cluster::usage_hints;
 use quorate_work_queue::{BatchId, Code, JobId, Queue, Rule, RunId, RunView, State};
 use std::collections::BTreeSet;
@@ -47,15 +49,19 @@ impl Diagnosis {
         }
         let to = self.target.connect().await?;
         let client = &to.queue;
+        let adviser = output.adviser();
         let mut printed = None;
         loop {
-            let mut reasons = reasons(client, self.subject.as_deref()).await?;
+            let mut reasons = reasons(client, self.subject.as_deref(), adviser).await?;
+            for reason in &mut reasons {
+                reason.render_advice(adviser);
+            }
             if reasons.is_empty() && printed.is_none() {
                 output.note("There are no queues. The first job of a queue creates it.");
             }
             // The other reasons are useful even if this request fails.
             if let Ok(store) = client.blob_store().await {
-                reasons.extend(Reason::of_files(&store));
+                reasons.extend(Reason::of_files(&store, adviser));
             }
             let is_refused = reasons
                 .iter()
@@ -76,14 +82,14 @@ impl Diagnosis {
     }
 }
 
-async fn reasons(client: &Queue, subject: Option<&str>) -> Outcome<Vec<Reason>> {
+async fn reasons(client: &Queue, subject: Option<&str>, adviser: &Adviser) -> Outcome<Vec<Reason>> {
     let queues = match subject {
         Some(text) => match (text.parse::<JobId>(), text.parse::<BatchId>()) {
             (Ok(job), _) => return Ok(Reason::of_job(client.get(job).await?)),
-            (_, Ok(batch)) => return of_batch(client, batch).await,
+            (_, Ok(batch)) => return of_batch(client, batch, adviser).await,
             _ => match client.inspect(text).await {
                 Err(error) if matches!(error.code, Code::NotFound | Code::InvalidArgument) => {
-                    let found = of_pipeline_or_run(client, text).await?;
+                    let found = of_pipeline_or_run(client, text, adviser).await?;
                     return found.ok_or_else(|| error.into());
                 }
                 queue => vec![queue?],
@@ -91,7 +97,10 @@ async fn reasons(client: &Queue, subject: Option<&str>) -> Outcome<Vec<Reason>> 
         },
         None => client.queues().await?,
     };
-    let mut reasons: Vec<_> = queues.into_iter().flat_map(Reason::of_queue).collect();
+    let mut reasons: Vec<_> = queues
+        .into_iter()
+        .flat_map(|queue| Reason::of_queue(queue, adviser))
+        .collect();
     let schedules = client.schedules().await?.into_iter();
     let schedules =
         schedules.filter(|view| subject.is_none_or(|queue| view.schedule.queue.as_str() == queue));
@@ -120,10 +129,10 @@ async fn of_memory(to: &Connection, is_refused: bool) -> Option<Reason> {
 
 /// Returns the state of a batch. For a batch that is not final, also returns the reasons of its join job. If there is no join
 /// job yet, returns those of its first dead jobs and of its first waiting job instead.
-async fn of_batch(client: &Queue, id: BatchId) -> Outcome<Vec<Reason>> {
+async fn of_batch(client: &Queue, id: BatchId, adviser: &Adviser) -> Outcome<Vec<Reason>> {
     let batch = client.open_batch(id);
     let view = batch.view().await?;
-    let mut reasons = vec![Reason::of_batch(&view)];
+    let mut reasons = vec![Reason::of_batch(&view, adviser)];
     let mut jobs = Vec::from_iter(view.join.filter(|_| !view.state.is_final()));
     let mut more = None;
     if jobs.is_empty() && !view.state.is_final() {
@@ -140,24 +149,28 @@ async fn of_batch(client: &Queue, id: BatchId) -> Outcome<Vec<Reason>> {
     for job in jobs {
         reasons.extend(Reason::of_job(client.get(job).await?));
     }
-    let more = more.map(|more| format!("{more}; `quorate batch results {id}` lists all jobs"));
+    let hint = Hint::command("", ["batch", "results", &id.to_string()], "lists all jobs");
+    let more = more.map(|more| adviser.remark(&more, &hint));
     reasons.extend(more.map(|more| Reason::remark("batch", &id, &more)));
     Ok(reasons)
 }
 
 /// Returns `None` if the subject is neither a run, nor the name or the file of a stored pipeline.
-async fn of_pipeline_or_run(client: &Queue, subject: &str) -> Outcome<Option<Vec<Reason>>> {
+async fn of_pipeline_or_run(
+    client: &Queue,
+    subject: &str,
+    adviser: &Adviser,
+) -> Outcome<Option<Vec<Reason>>> {
     if let Ok(id) = subject.parse::<RunId>() {
         // The ID of a run does not reveal its pipeline.
         for pipeline in client.pipelines().await? {
             match client.open_run(pipeline.name.as_str(), id)?.view().await {
                 Err(error) if error.code == Code::NotFound => {}
-                view => return Ok(Some(of_runs(client, &[view?]).await?)),
+                view => return Ok(Some(of_runs(client, &[view?], adviser).await?)),
             }
         }
-        return Err(Failure::refused(format!(
-            "there is no run {id}; `quorate pipeline runs` lists those of a pipeline"
-        )));
+        let hint = Hint::command("", ["pipeline", "runs"], "lists those of a pipeline");
+        return Err(Failure::refused(format!("there is no run {id}")).with_hint(hint));
     }
     let Ok(Definition { name, .. }) = Definition::of(subject) else {
         return Ok(None);
@@ -168,14 +181,14 @@ async fn of_pipeline_or_run(client: &Queue, subject: &str) -> Outcome<Option<Vec
         runs => runs?,
     };
     runs.retain(|run| !run.state.is_final());
-    let mut reasons = vec![Reason::of_pipeline(&name, runs.len(), RUNS_MAX)];
+    let mut reasons = vec![Reason::of_pipeline(&name, runs.len(), RUNS_MAX, adviser)];
     runs.truncate(RUNS_MAX);
-    reasons.extend(of_runs(client, &runs).await?);
+    reasons.extend(of_runs(client, &runs, adviser).await?);
     Ok(Some(reasons))
 }
 
 /// Returns the state and the first dead jobs of each run, and the reasons of the queues in which their jobs wait.
-async fn of_runs(client: &Queue, runs: &[RunView]) -> Outcome<Vec<Reason>> {
+async fn of_runs(client: &Queue, runs: &[RunView], adviser: &Adviser) -> Outcome<Vec<Reason>> {
     let (mut reasons, mut queues) = (Vec::new(), BTreeSet::new());
     for run in runs {
         reasons.push(Reason::of_run(run));
@@ -192,7 +205,10 @@ async fn of_runs(client: &Queue, runs: &[RunView]) -> Outcome<Vec<Reason>> {
         queues.extend(waiting.filter_map(|stage| stage.queue.as_ref()));
     }
     for queue in queues {
-        reasons.extend(Reason::of_queue(client.inspect(queue.as_str()).await?));
+        reasons.extend(Reason::of_queue(
+            client.inspect(queue.as_str()).await?,
+            adviser,
+        ));
     }
     Ok(reasons)
 }

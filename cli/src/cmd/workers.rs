@@ -64,7 +64,8 @@ impl Workers {
             Command::List => {
                 let workers = client.workers(usize::MAX).await?;
                 if workers.is_empty() {
-                    output.note("There are no workers. `quorate work` starts one.");
+                    let work = output.adviser().command(["work"]);
+                    output.note(format!("There are no workers. {work} starts one."));
                 }
                 return output.print(&List(workers));
             }

@@ -1,13 +1,14 @@
 //! `--all-contexts`: asks each cluster of the contexts file. The settings of core read that file.
 
-pub(crate) mod advice;
 pub(crate) mod queues;
 
-use crate::errors::{Failure, MAY_BE_EXECUTED, Outcome};
+use crate::advice::Adviser;
+use crate::errors::{Failure, Outcome};
+use crate::rest;
 use crate::runtime::{cannot_start, on_this_thread};
-use crate::{rest, tunnel};
 use futures::StreamExt as _;
 use futures::future::select_ok;
+use quorate_core::error::Code;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{Pattern, Settings};
 use std::time::Duration;
@@ -24,6 +25,7 @@ const PARALLEL_MAX: usize = 32;
 /// Calls `ask` with the settings of each context, and returns the names with the answers or the problems, by name.
 pub(crate) async fn ask_all<T: Send + 'static>(
     flags: &FlagValues,
+    adviser: &Adviser,
     ask: impl AsyncFnOnce(Settings) -> Outcome<T> + Copy + Send + 'static,
 ) -> Outcome<Vec<(String, Result<T, String>)>> {
     if let Some(flag) = flags.keys().find(|it| !it.starts_with("log")) {
@@ -34,9 +36,10 @@ pub(crate) async fn ask_all<T: Send + 'static>(
     }
     let answers = futures::stream::iter(Settings::context_names()?).map(async |name| {
         let answer = ask_one(name.clone(), ask).await;
-        let answer = answer.map_err(|it| {
-            let problem = it.message.trim_end_matches(MAY_BE_EXECUTED);
-            advice::adapted(&tunnel::shown(problem), &name)
+        let answer = answer.map_err(|failure| {
+            // These requests only read, so it does not matter whether they were executed.
+            let failure = failure.without_hints_for(&[Code::OutcomeUnknown]);
+            adviser.in_context(&name).failure(&failure)
         });
         (name, answer)
     });

@@ -21,7 +21,7 @@ pub(crate) async fn list(flags: &ClientFlags, output: Output) -> Outcome {
         }
     };
     let mut all = AllQueues::default();
-    for (context, answer) in ask_all(&flags.values, ask).await? {
+    for (context, answer) in ask_all(&flags.values, output.adviser(), ask).await? {
         match answer {
             Ok(queues) => all.items.extend(queues),
             Err(error) => all.errors.push(ContextError { context, error }),
@@ -41,7 +41,10 @@ pub(crate) async fn work_queue(settings: &Settings) -> Outcome<Option<Queue>> {
     let attempts = config.servers.iter().map(async |server| {
         match connect::describe(&config, server, REQUEST_MAX).await?.1 {
             cluster if cluster.leader != 0 => Ok(server.clone()),
-            _ => Err(Error::no_quorum(format!("{server} knows no leader"))),
+            _ => Err(Error::no_quorum(format!(
+                "{} knows no leader",
+                settings.server_name(server)
+            ))),
         }
     });
     let first = async { Ok(futures::future::select_ok(attempts.map(Box::pin)).await?.0) };

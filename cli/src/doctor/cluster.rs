@@ -1,6 +1,7 @@
 //! The rules for a cluster as a whole.
 
 use super::{Report, node};
+use quorate_core::error::Hint;
 use quorate_core::runtime::cluster::usage_hints;
 use quorate_core::standalone::LOST_MAJORITY;
 use quorate_proto::cluster::{Facts, GetResponse, Member};
@@ -124,16 +125,18 @@ impl Report {
             failure.filter(|_| failed.is_empty() || failed.len() == others.count())
         {
             let if_lost = match cluster.leader {
-                0 => LOST_MAJORITY.to_owned(),
-                _ => format!(
-                    "if its data is lost, start it with an empty directory and run `quorate cluster replace {id} {peer}`"
+                0 => Hint::new(LOST_MAJORITY),
+                _ => Hint::command(
+                    "if its data is lost, start it with an empty directory and run",
+                    ["cluster", "replace", &id.to_string(), peer],
+                    "",
                 ),
             };
-            return self.add(
+            return self.advise(
                 "peers",
                 &node(*id),
                 &format!("it {failure}"),
-                &format!("start it at {peer}; {if_lost}"),
+                &[Hint::new(format!("start it at {peer}")), if_lost],
             );
         }
         for (from, reason) in failed {
@@ -148,14 +151,20 @@ impl Report {
 
     fn member(&mut self, cluster: &GetResponse, member: &Member, facts: &Facts) {
         let (id, subject) = (member.node_id, &node(member.node_id));
-        let replace = format!("`quorate cluster replace {id} ADDRESS`");
+        let replace = |before| {
+            Hint::command(
+                before,
+                ["cluster", "replace", &id.to_string(), "ADDRESS"],
+                "",
+            )
+        };
         match &facts.host {
             Some(host) => self.host(subject, host),
-            None => self.add(
+            None => self.advise(
                 "data_dir",
                 subject,
                 "its disk does not respond",
-                &format!("check `dmesg` on its host, or run {replace}"),
+                &[replace("check `dmesg` on its host, or run")],
             ),
         }
         let lag_ms = member.progress.map_or(0, |progress| progress.lag_ms);
@@ -168,29 +177,40 @@ impl Report {
             None => (lag_ms >= LAG_MS_MAX).then(|| format!("it is {lag_ms} ms behind the leader")),
         };
         if let Some(problem) = problem {
-            self.add(
+            self.advise(
                 "lag",
                 subject,
                 &problem,
-                &format!(
-                    "if `quorate cluster status` shows no progress, check its log, or run {replace}"
-                ),
+                &[
+                    Hint::command(
+                        "if",
+                        ["cluster", "status"],
+                        "shows no progress, check its log",
+                    ),
+                    replace("or run"),
+                ],
             );
         }
         if facts.restricts_votes {
-            self.add(
+            self.advise(
                 "vote_restriction",
                 subject,
                 "the end of its log was damaged, so it withholds votes until it has caught up",
-                &format!("start all other nodes, and check its disk; if the damage returns, run {replace}"),
+                &[replace(
+                    "start all other nodes, and check its disk; if the damage returns, run",
+                )],
             );
         }
         for peer in &facts.unknown_peers {
-            self.add(
+            self.advise(
                 "membership",
                 subject,
                 &format!("its QUORATE_PEERS names node {peer}, which is not a member"),
-                "remove that node from the setting, or admit it with `quorate cluster add ADDRESS`",
+                &[Hint::command(
+                    "remove that node from the setting, or admit it with",
+                    ["cluster", "add", "ADDRESS"],
+                    "",
+                )],
             );
         }
         if facts.starts_alone && cluster.members.len() > 1 {
@@ -217,11 +237,15 @@ impl Report {
             let nodes = Vec::from_iter(
                 running.map(|member| format!("node {} runs {}", member.node_id, member.version)),
             );
-            self.add(
+            self.advise(
                 "versions",
                 CLUSTER,
                 &nodes.join(", "),
-                "restart the nodes with one version, and then run `quorate cluster upgrade`",
+                &[Hint::command(
+                    "restart the nodes with one version, and then run",
+                    ["cluster", "upgrade"],
+                    "",
+                )],
             );
         } else if cluster.level != 0 && common > cluster.level {
             let mut problem = format!(
@@ -231,11 +255,15 @@ impl Report {
             if (cluster.level + 1..=common).contains(&cluster.values_level) {
                 problem += VALUES_BENEFITS;
             }
-            self.add(
+            self.advise(
                 "level",
                 CLUSTER,
                 &problem,
-                "run `quorate cluster upgrade` when you no longer need to return to the earlier version",
+                &[Hint::command(
+                    "run",
+                    ["cluster", "upgrade"],
+                    "when you no longer need to return to the earlier version",
+                )],
             );
         }
     }
@@ -250,11 +278,18 @@ impl Report {
                 .map(|it| it.node_id),
         );
         if voters.len() < 3 {
-            return self.add(
+            return self.advise(
                 "redundancy",
                 CLUSTER,
-                &format!("it has {} of the 3 voters that it needs to survive the loss of one", voters.len()),
-                "start nodes on other hosts with QUORATE_JOIN, and run `quorate cluster add ADDRESS` for each",
+                &format!(
+                    "it has {} of the 3 voters that it needs to survive the loss of one",
+                    voters.len()
+                ),
+                &[Hint::command(
+                    "start nodes on other hosts with QUORATE_JOIN, and run",
+                    ["cluster", "add", "ADDRESS"],
+                    "for each",
+                )],
             );
         }
         let mut hosts = BTreeMap::<&str, Vec<u64>>::new();
@@ -274,11 +309,15 @@ impl Report {
             .filter(|nodes| nodes.len() * 2 >= voters.len())
         {
             let list = Vec::from_iter(nodes.iter().map(u64::to_string)).join(", ");
-            self.add(
+            self.advise(
                 "redundancy",
                 CLUSTER,
                 &format!("the nodes {list} run on one host, without which there is no majority"),
-                &format!("start a node on another host with QUORATE_JOIN, and run `quorate cluster replace {} ADDRESS`", nodes[0]),
+                &[Hint::command(
+                    "start a node on another host with QUORATE_JOIN, and run",
+                    ["cluster", "replace", &nodes[0].to_string(), "ADDRESS"],
+                    "",
+                )],
             );
         }
     }

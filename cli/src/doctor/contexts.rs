@@ -1,9 +1,8 @@
 //! The rules that compare the clusters of all contexts.
 
 use super::Report;
-use crate::pipeline::watch::release::quoted;
 use crate::view::ContextQueue;
-use quorate_core::text::count;
+use quorate_core::text::{count, shell_word};
 use quorate_proto::cluster::GetResponse;
 use quorate_work_queue::machine::{QueueView, ScheduleView};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +126,7 @@ impl Report {
     }
 
     fn workers_elsewhere(&mut self, queue: &QueueView, clusters: [&Survey; 2], workers: &str) {
-        let (name, [from, to]) = (&queue.name, clusters.map(|it| quoted(&it.context)));
+        let (name, [from, to]) = (&queue.name, clusters.map(|it| shell_word(&it.context)));
         let jobs = count(queue.counts.waiting(), "waiting job");
         // After a move, the queue is paused where its old workers are.
         let mut there = clusters[1].queues.iter().map(|it| &it.queue);

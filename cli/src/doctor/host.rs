@@ -1,6 +1,7 @@
 //! The rules for one host: its certificates, its disk and its limits.
 
 use super::Report;
+use quorate_core::error::Hint;
 use quorate_core::tls::Validity;
 use quorate_proto::cluster::{Certificate, Disk, Host};
 
@@ -130,11 +131,11 @@ impl Report {
             );
         }
         if disk.sync_p99_us >= SYNC_SLOW_US {
-            self.add(
+            self.advise(
                 "sync_latency",
                 subject,
                 &format!("the p99 of syncs in {dir} is {} ms, and each write waits for a sync", disk.sync_p99_us / 1000),
-                "find other users of the disk with `iostat -x 1`, or move the node to an SSD with `quorate cluster replace`",
+                &[Hint::command("find other users of the disk with `iostat -x 1`, or move the node to an SSD with", ["cluster", "replace"], "")],
             );
         }
     }

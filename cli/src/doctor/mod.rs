@@ -12,6 +12,8 @@ mod tests;
 pub(crate) use contexts::Survey;
 pub(crate) use memory::{MEMORY_HINT, largest_queues};
 
+use crate::advice::Adviser;
+use quorate_core::error::Hint;
 use serde::{Deserialize, Serialize};
 
 /// The kind of the hint about dead jobs.
@@ -26,6 +28,9 @@ pub(crate) struct Finding {
     pub(crate) subject: String,
     pub(crate) problem: String,
     pub(crate) remedy: String,
+    /// The remedy as data, if it names a command of a client or a setting.
+    #[serde(skip)]
+    hints: Vec<Hint>,
     /// With `--all-contexts`, the contexts that it concerns.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) contexts: Vec<String>,
@@ -43,6 +48,7 @@ impl Finding {
             subject: subject.to_owned(),
             problem: problem.to_owned(),
             remedy: remedy.to_owned(),
+            hints: Vec::new(),
             contexts: Vec::new(),
         }
     }
@@ -50,7 +56,7 @@ impl Finding {
 
 /// An anomaly that a server has found.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Hint {
+pub(crate) struct Anomaly {
     kind: String,
     subject: String,
     problem: String,
@@ -69,14 +75,43 @@ pub(crate) struct Report {
 impl Report {
     /// Adds a finding, unless the report already contains it.
     pub(crate) fn add(&mut self, check: &str, subject: &str, problem: &str, remedy: &str) {
-        let finding = Finding::new(check, subject, problem, remedy);
+        self.insert(Finding::new(check, subject, problem, remedy));
+    }
+
+    /// Like [`Self::add`], for a remedy that depends on the selected cluster.
+    pub(crate) fn advise(&mut self, check: &str, subject: &str, problem: &str, hints: &[Hint]) {
+        let texts: Vec<&str> = hints.iter().map(|hint| hint.text.as_str()).collect();
+        self.insert(Finding {
+            hints: hints.to_vec(),
+            ..Finding::new(check, subject, problem, &texts.join("; "))
+        });
+    }
+
+    fn insert(&mut self, finding: Finding) {
         if !self.findings.contains(&finding) {
             self.findings.push(finding);
         }
     }
 
+    /// Makes all advice act on the cluster that was examined.
+    pub(crate) fn render_advice(&mut self, adviser: &Adviser) {
+        for finding in &mut self.findings {
+            finding.problem = adviser.foreign(&finding.problem);
+            finding.remedy = if finding.hints.is_empty() {
+                adviser.foreign(&finding.remedy)
+            } else {
+                let texts: Vec<String> = finding
+                    .hints
+                    .iter()
+                    .filter_map(|hint| adviser.hint(hint))
+                    .collect();
+                texts.join("; ")
+            };
+        }
+    }
+
     /// Adds the hints of a server, except those that another server or another check has already reported.
-    pub(crate) fn hints(&mut self, hints: &[Hint]) {
+    pub(crate) fn hints(&mut self, hints: &[Anomaly]) {
         for hint in hints {
             let is_known = |it: &Finding| {
                 it.check == hint.kind

@@ -1,5 +1,6 @@
 //! The output of `quorate pipeline run --dry-run`.
 
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_runner::agent::StageForecast;
@@ -17,7 +18,7 @@ pub(super) struct Report {
 impl Document for Report {}
 
 impl Render for Report {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let table = Table::of(&self.stages)
             .column("STAGE", |it| &it.name)
             .column(">RUN", |it| {

@@ -26,7 +26,7 @@ pub(crate) struct Resume {
 
 pub(super) fn say(text: impl std::fmt::Display) {
     // This is printed even without a terminal, because a script may expect a new run.
-    Destination::Stderr.line(crate::contexts::advice::for_command(&text.to_string()));
+    Destination::Stderr.line(text);
 }
 
 pub(super) fn local_flag(is_local: bool) -> &'static str {

@@ -4,13 +4,15 @@ mod lack;
 pub(crate) mod release;
 
 use super::origin::input_of;
-use crate::contexts::advice;
+use crate::advice::Adviser;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
 use crate::progress::{DEAD_MAX, Progress, Snapshot, watch};
 use crate::view::{RunReport, details, log_line, more_dead, run_line, stage_table, unskipped_dead};
 use clap::Args;
-use lack::{Lack, Reports};
+use lack::Reports;
+use quorate_core::error::Hint;
+use quorate_core::legacy::{Lack, lack_in};
 use quorate_core::text::on_one_line;
 use quorate_work_queue::{
     AttemptOutcome, JobFilter, JobId, JobView, Name, Queue, Run, RunId, RunState, RunView,
@@ -46,13 +48,13 @@ pub(crate) enum Mode {
 impl Mode {
     /// Returns the failure after Ctrl-C.
     pub(super) fn interrupted(self, RunView { id, pipeline, .. }: &RunView) -> Failure {
-        let (hint, flag) = match self {
-            Self::Cluster(hint) => (hint, ""),
-            Self::Local => ("the same command continues it", " --local"),
+        let way_back = match self {
+            Self::Cluster(text) => text,
+            Self::Local => "the same command continues it",
         };
-        Failure::temporary(format!(
-            "{id} is not cancelled; {hint}, and `quorate pipeline cancel {pipeline} {id}{flag}` ends it"
-        ))
+        let cancel = ["pipeline", "cancel", pipeline.as_str(), &id.to_string()];
+        Failure::temporary(format!("{id} is not cancelled; {way_back}"))
+            .with_hint(Hint::command("", cancel, "ends it"))
     }
 }
 
@@ -106,7 +108,7 @@ impl WatchOptions {
                     notice += &format!("{more}\n");
                 }
                 if !notice.is_empty() && !is_local {
-                    notice += &remedy(view);
+                    notice += &remedy(view, output.adviser());
                 }
                 described = dead.iter().map(|job| job.id).collect();
             }
@@ -124,14 +126,15 @@ impl WatchOptions {
             holder = described.first().copied().filter(|_| gives_up);
             let (mut waiting, lacks) = waiting(queue, view).await;
             // The workers of a local run are still checking their images.
-            waiting.retain(|it| !is_local || Lack::of(it) != Some(Lack::Workers));
-            let lines = Box::pin(reports.next(queue, view, mode, &lacks)).await;
+            waiting.retain(|reason| !is_local || lack_in(reason) != Some(Lack::Workers));
+            let lines = Box::pin(reports.next(queue, view, mode, &lacks, output.adviser())).await;
             if !lines.is_empty() && notice == shown {
                 notice.clear();
             }
             notice += &lines;
             let stages = stage_table(view).to_text(false, terminal_width(std::io::stderr()));
-            let screen = format!("{}\n\n{stages}\n{}", run_line(view), waiting.join("\n"));
+            let reasons = output.adviser().foreign(&waiting.join("\n"));
+            let screen = format!("{}\n\n{stages}\n{reasons}", run_line(view));
             Ok(Snapshot {
                 progress: Progress::Screen(screen),
                 waiting: waiting.join("; "),
@@ -188,7 +191,12 @@ async fn waiting(queue: &Queue, view: &RunView) -> (Vec<String>, BTreeMap<Name, 
             returned(queue, view.id, stage).await,
         ];
         // A worker that has returned a job pauses, so its reason has precedence.
-        if let Some(lack) = found.iter().rev().flatten().find_map(|it| Lack::of(it)) {
+        if let Some(lack) = found
+            .iter()
+            .rev()
+            .flatten()
+            .find_map(|reason| lack_in(reason))
+        {
             lacks.insert(stage.name.clone(), lack);
         }
         let lines = found.into_iter().flatten();
@@ -260,12 +268,19 @@ fn describe(job: &JobView) -> String {
     format!("{name} of stage {stage} is dead: {reason}\n{last}")
 }
 
-fn remedy(RunView { id, pipeline, .. }: &RunView) -> String {
-    advice::for_command(&format!(
-        "`quorate jobs get JOB` shows the output of a dead job, `quorate jobs skip JOB` continues without it, and \
-         `quorate pipeline retry {pipeline} {id}` runs all of them again; after a correction of the file, repeat the command \
-         that has started the run instead\n"
-    ))
+fn remedy(run: &RunView, adviser: &Adviser) -> String {
+    let get = adviser.command(["jobs", "get", "JOB"]);
+    let skip = adviser.command(["jobs", "skip", "JOB"]);
+    let retry = adviser.command([
+        "pipeline",
+        "retry",
+        run.pipeline.as_str(),
+        &run.id.to_string(),
+    ]);
+    format!(
+        "{get} shows the output of a dead job, {skip} continues without it, and {retry} runs all of them again; after a \
+         correction of the file, repeat the command that has started the run instead\n"
+    )
 }
 
 /// Returns the failure of a command that ends because only dead jobs are left, such as `job`.
@@ -274,10 +289,10 @@ fn held(id: RunId, job: JobId, mode: Mode) -> Failure {
     if mode != Mode::Local {
         return Failure::refused(problem);
     }
-    Failure::refused(format!(
-        "{problem}. `quorate jobs get {job} --local` shows the output of one.\n\
-         Repeat this command to run the dead jobs again, with the current commands of the pipeline. To continue without that \
-         job, first run `quorate jobs skip {job} --local`. A skip applies only to this run; if it completes the run, \
-         `quorate pipeline results` copies the results."
-    ))
+    let job = job.to_string();
+    Failure::refused(problem)
+        .with_hint(Hint::command("", ["jobs", "get", &job], "shows the output of one"))
+        .with_hint(Hint::new("repeat this command to run the dead jobs again, with the current commands of the pipeline"))
+        .with_hint(Hint::command("to continue without that job, first run", ["jobs", "skip", &job], ""))
+        .with_hint(Hint::command("a skip applies only to this run; if it completes the run,", ["pipeline", "results"], "copies the results"))
 }

@@ -14,7 +14,7 @@ pub(super) async fn read(
 ) -> Outcome<(Option<String>, Option<HeaderValue>)> {
     from_secrets(kubectl, settings).await.map_err(|failure| {
         let remedy = "With --servers-ca and --servers-token-file, no Secret is read.";
-        Failure::new(failure.exit, format!("{failure}\n{remedy}"))
+        failure.with_line(remedy)
     })
 }
 

@@ -3,11 +3,10 @@
 //! Each process has a supervisor, so it ends with this process, receives no Ctrl-C, and is not killed as an orphan by a worker.
 
 use crate::errors::{Exit, Failure, Outcome};
-use crate::pipeline::watch::release::quoted;
 use crate::runtime::cannot_start;
 use quorate_core::runtime::settings::Release;
 use quorate_core::supervisor::{self, Helper, Isolation, Supervised};
-use quorate_core::text::on_one_line;
+use quorate_core::text::{on_one_line, shell_word};
 use quorate_core::types::MonoInstant;
 use serde_json::Value;
 use std::ffi::OsString;
@@ -61,7 +60,7 @@ impl Kubectl {
     pub(crate) fn options(&self, flag: &str) -> String {
         let namespace = &self.release.namespace;
         match self.context.as_ref().filter(|_| self.is_named) {
-            Some(context) => format!("-n {namespace} {flag} {}", quoted(context)),
+            Some(context) => format!("-n {namespace} {flag} {}", shell_word(context)),
             None => format!("-n {namespace}"),
         }
     }

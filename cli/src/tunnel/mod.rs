@@ -17,7 +17,7 @@ mod relay;
 pub(crate) use kubectl::Kubectl;
 pub(crate) use pods::is_ready;
 
-use crate::errors::{Failure, Outcome};
+use crate::errors::Outcome;
 use crate::runtime::{cannot_start, on_this_thread};
 use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::{Release, Tunnel};
@@ -58,7 +58,7 @@ pub(crate) fn resolve(mut settings: Settings) -> Outcome<Settings> {
     let slot = *tunnels().entry(key).or_insert_with(new);
     match slot.get_or_init(|| start(release.clone(), settings.clone())) {
         Ok((tunnel, _)) => settings.use_tunnel(tunnel.clone()),
-        Err(failure) => return Err(Failure::new(failure.exit, format!("{release}: {failure}"))),
+        Err(failure) => return Err(failure.clone().within(release)),
     }
     Ok(settings)
 }
@@ -69,20 +69,6 @@ pub(crate) fn kubectl() -> Option<&'static Kubectl> {
         [(_, kubectl)] => Some(kubectl),
         _ => None,
     }
-}
-
-/// Whether these settings lead through a tunnel.
-pub(crate) fn is_used(settings: &Settings) -> bool {
-    opened()
-        .iter()
-        .any(|(it, _)| settings.servers.0.contains(&it.url))
-}
-
-/// Replaces the address of each tunnel, which is useless to a reader, with that of its release.
-pub(crate) fn shown(text: &str) -> String {
-    opened().iter().fold(text.to_owned(), |text, (tunnel, _)| {
-        text.replace(&tunnel.url, &tunnel.release.to_string())
-    })
 }
 
 fn start(release: Release, settings: Settings) -> Outcome<(Tunnel, Kubectl)> {

@@ -1,6 +1,7 @@
 //! Backups, and the clusters that start from them.
 
 use super::text::{duration, instant};
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::machine::StateMachine;
@@ -37,7 +38,7 @@ impl BackupDocument {
 impl Document for BackupDocument {}
 
 impl Render for BackupDocument {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         Table::fields()
             .field("file", &self.file)
             .field("pattern", &self.pattern)
@@ -74,7 +75,7 @@ impl SurvivorDocument {
 impl Document for SurvivorDocument {}
 
 impl Render for SurvivorDocument {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         Table::of(std::slice::from_ref(self))
             .column("CLUSTER", |node| &node.cluster_id)
             .column(">NODE", |node| node.node_id)
@@ -122,7 +123,7 @@ impl NewClusterDocument {
 impl Document for NewClusterDocument {}
 
 impl Render for NewClusterDocument {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         // A queue in a database has no node yet.
         let node = Some(self.node_id).filter(|id| *id != 0);
         let start = node.map_or_else(

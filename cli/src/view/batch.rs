@@ -2,6 +2,7 @@
 
 use super::Item;
 use super::text::{age, duration, excerpt, file_names, instant, or_dash, word};
+use crate::advice::Adviser;
 use crate::output::Render;
 use crate::table::Table;
 use quorate_work_queue::machine::{BatchState, BatchView, ChildView};
@@ -31,7 +32,7 @@ pub(crate) fn bar_line(batch: &BatchView) -> String {
 }
 
 impl Render for BatchView {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let counts = self.counts;
         let dead = format!(
             "{} ({} skipped; on dead: {})",

@@ -1,18 +1,26 @@
 //! The tables and documents of the blob store.
 
 use super::text::{duration, instant, or_off, size};
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
+use quorate_core::error::Hint;
 use quorate_core::text::count;
 use quorate_work_queue::{BlobStoreView, BlobUsage};
 use serde::Serialize;
 
 /// The effect of a reached quota, for `quorate doctor` and `quorate why`.
 pub(crate) const QUOTA_PROBLEM: &str =
-    "its files have reached their quota, so uploads fail and `quorate work` returns its jobs";
-/// The remedy for [`QUOTA_PROBLEM`].
-pub(crate) const QUOTA_REMEDY: &str =
-    "wait for the cleanup, or raise the quota with `quorate blobs configure`";
+    "its files have reached their quota, so uploads fail and workers return their jobs";
+
+/// Returns the remedy for [`QUOTA_PROBLEM`].
+pub(crate) fn quota_hint() -> Hint {
+    Hint::command(
+        "wait for the cleanup, or raise the quota with",
+        ["blobs", "configure"],
+        "",
+    )
+}
 
 /// The result of `quorate blobs gc`.
 #[derive(Serialize)]
@@ -35,17 +43,21 @@ fn with_usage(table: Table, usage: &BlobUsage, dry_run: bool) -> Table {
 impl Document for Cleanup {}
 
 impl Render for Cleanup {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         with_usage(Table::fields(), &self.usage, self.dry_run)
     }
 }
 
 impl Render for BlobStoreView {
-    fn table(&self) -> Table {
+    fn table(&self, adviser: &Adviser) -> Table {
         let settings = &self.settings;
         let full = if self.is_full() { ", reached" } else { "" };
-        let never =
-            || "never; set QUORATE_BLOBS on the servers, or run `quorate blobs gc`".to_owned();
+        let never = || {
+            format!(
+                "never; set QUORATE_BLOBS on the servers, or run {}",
+                adviser.command(["blobs", "gc"])
+            )
+        };
         let table = Table::fields()
             .field("folder", format!("quorate/{}/", self.cluster_id))
             .field("keep", duration(settings.keep_ms))

@@ -2,7 +2,7 @@
 
 use super::queue::dead_removal;
 use super::text::{age, instant};
-use crate::contexts::advice;
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::count;
@@ -31,7 +31,7 @@ impl CauseReport {
         }
     }
 
-    fn cause(&self, cause: &Cause) -> Table {
+    fn cause(&self, cause: &Cause, adviser: &Adviser) -> Table {
         let kinds = [
             (cause.dead, "dead job"),
             (cause.retrying, "retrying job"),
@@ -40,9 +40,12 @@ impl CauseReport {
         let kinds = kinds.into_iter().filter(|(jobs, _)| *jobs > 0);
         let jobs: Vec<String> = kinds.map(|(jobs, kind)| count(jobs, kind)).collect();
         let time = |time| format!("{} ({} ago)", instant(time), age(time));
-        let mut selection = format!("{} --cause {}", self.queue.name, cause.id);
-        selection.extend(cause.origin.iter().map(|from| format!(" --origin {from}")));
-        let command = |verb| advice::for_command(&format!("quorate {verb} {selection}"));
+        let mut jobs_of_cause = vec![self.queue.name.as_str(), "--cause", &cause.id];
+        if let Some(origin) = &cause.origin {
+            jobs_of_cause.extend(["--origin", origin.as_str()]);
+        }
+        let command =
+            |words: [&str; 2]| adviser.command_line([&words[..], &jobs_of_cause].concat());
         let mut example = cause.example.to_string();
         if cause.example_error != cause.text {
             example += &format!("  {}", cause.example_error);
@@ -54,13 +57,13 @@ impl CauseReport {
             .field("first", time(cause.first))
             .field("last", time(cause.last))
             .field("example", example)
-            .field("list", command("jobs list"))
-            .field("retry", command("queue retry"))
-            .field("cancel", command("queue cancel"))
+            .field("list", command(["jobs", "list"]))
+            .field("retry", command(["queue", "retry"]))
+            .field("cancel", command(["queue", "cancel"]))
     }
 
     /// Returns the lines below the causes.
-    fn remarks(&self) -> Vec<String> {
+    fn remarks(&self, adviser: &Adviser) -> Vec<String> {
         let mut lines = Vec::new();
         if self.causes.other_jobs > 0 {
             let jobs = count(self.causes.other_jobs, "job");
@@ -77,8 +80,9 @@ impl CauseReport {
             lines.push(format!("The first dead job is deleted {removal}."));
         }
         if let Some(letters) = &self.queue.settings.dead_letter {
+            let causes = adviser.command(["queue", "causes", letters.as_str()]);
             lines.push(format!(
-                "Dead jobs move to {letters}; `quorate queue causes {letters}` shows their causes."
+                "Dead jobs move to {letters}; {causes} shows their causes."
             ));
         }
         lines
@@ -94,18 +98,18 @@ impl Document for CauseReport {
 }
 
 impl Render for CauseReport {
-    fn table(&self) -> Table {
+    fn table(&self, adviser: &Adviser) -> Table {
         let causes = &self.causes.items;
         let jobs = causes.iter().map(Cause::jobs).sum::<u64>() + self.causes.other_jobs;
         let heading = format!("{} has {}.", self.queue.name, count(jobs, "failed job"));
         let mut table = Table::fields().below(&heading);
         for cause in causes {
-            table = table.then(self.cause(cause));
+            table = table.then(self.cause(cause, adviser));
         }
-        let remarks = self.remarks();
+        let remarks = self.remarks(adviser);
         if remarks.is_empty() {
             return table;
         }
-        table.below(&advice::for_command(&format!("\n{}", remarks.join("\n"))))
+        table.below(&format!("\n{}", remarks.join("\n")))
     }
 }

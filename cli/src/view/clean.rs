@@ -1,6 +1,7 @@
 //! The result of `quorate pipeline clean`.
 
 use super::text::{duration, joined, size};
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::count;
@@ -18,12 +19,12 @@ pub(crate) struct Cleaned {
 impl Document for Cleaned {}
 
 impl Render for Cleaned {
-    fn table(&self) -> Table {
+    fn table(&self, adviser: &Adviser) -> Table {
         let table = Table::fields().field("cleaned", joined(&self.pipelines, ", "));
         let keep = duration(self.keep_ms);
         let Some(usage) = self.usage else {
-            let later =
-                format!("{keep} after the next cleanup by the servers or `quorate blobs gc`");
+            let collect = adviser.command(["blobs", "gc"]);
+            let later = format!("{keep} after the next cleanup by the servers or {collect}");
             return table.field("freed", later);
         };
         let files = |files: u64, bytes| format!("{}, {}", count(files, "file"), size(bytes));

@@ -1,6 +1,7 @@
 //! The nodes of a cluster.
 
 use super::text::{or_dash, size};
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::on_one_line;
@@ -111,7 +112,7 @@ impl NodeRow {
 impl Document for ClusterDocument {}
 
 impl Render for ClusterDocument {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let mut table = Table::of(&self.nodes)
             .column("SERVER", |node| or_dash(node.server.as_ref()))
             .column(">NODE", |node| or_dash(node.node_id))
@@ -181,7 +182,7 @@ impl From<&GetResponse> for MembersDocument {
 impl Document for MembersDocument {}
 
 impl Render for MembersDocument {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let leads = |node_id| (self.leader == Some(node_id)).then_some("leader");
         Table::of(&self.members)
             .column(">NODE", |member| member.node_id)
@@ -205,7 +206,7 @@ pub(crate) struct LevelDocument {
 impl Document for LevelDocument {}
 
 impl Render for LevelDocument {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let mut table = Table::new(&[">LEVEL"]);
         table.row([&self.level]);
         table
@@ -226,7 +227,7 @@ mod tests {
             usage: None,
             nodes: vec![NodeRow::unknown(Some(server.to_owned()), reason.to_owned())],
         };
-        let text = cluster.table().to_text(false, Some(50));
+        let text = cluster.table(&Adviser::plain()).to_text(false, Some(50));
         assert!(
             text.ends_with(&format!("\n\n{server}: {reason}\n")),
             "{text}"

@@ -2,6 +2,7 @@
 
 use super::cluster::UsageDocument;
 use super::text::{duration, or_dash, size};
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::on_one_line;
@@ -145,7 +146,7 @@ fn as_document<S: Serializer>(queue: &QueueView, serializer: S) -> Result<S::Ok,
 impl Document for AllQueues {}
 
 impl Render for AllQueues {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let columns = Table::of(&self.items).column("CONTEXT", |it| &it.context);
         let mut table = super::queue::columns(columns, |it| &it.queue)
             .column(">WORKERS", |it| or_dash(it.workers))

@@ -1,6 +1,7 @@
 //! The tables of elections. Their JSON and YAML documents are those of the REST API.
 
 use super::text::or_dash;
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_leader_election::api::json::{Change, Election, Elections, Lead};
@@ -13,7 +14,7 @@ fn state(lead: &Lead) -> &'static str {
 impl Document for Election {}
 
 impl Render for Election {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let leader = self.lead.leader.as_ref();
         let metadata = leader.map(|leader| &leader.metadata);
         let table = Table::fields()
@@ -44,7 +45,7 @@ impl Render for Election {
 impl Document for Elections {}
 
 impl Render for Elections {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let leader = |lead: &Lead| or_dash(lead.leader.as_ref().map(|leader| &leader.id));
         let token = |lead: &Lead| lead.fencing_token.map(|token| token.to_string());
         Table::of(&self.items)
@@ -60,7 +61,7 @@ impl Render for Elections {
 impl Document for Change {}
 
 impl Render for Change {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let mut table = Table::fields();
         let candidate = self.candidate.as_deref().unwrap_or_default();
         let cause = self.cause.unwrap_or_default();

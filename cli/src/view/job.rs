@@ -3,6 +3,7 @@
 use super::text::{age, blob, duration, excerpt, file_name, instant, or_dash, or_off, word};
 use super::value::{formatted, is_short, unescaped, whole};
 use super::{Item, details};
+use crate::advice::Adviser;
 use crate::output::Render;
 use crate::pipeline::origin::input_of;
 use crate::table::{Fit, Table};
@@ -42,7 +43,7 @@ fn short_or_below(text: &str) -> &str {
 }
 
 impl Render for JobView {
-    fn table(&self) -> Table {
+    fn table(&self, adviser: &Adviser) -> Table {
         let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
         let result = self.result.as_deref().filter(|result| !result.is_empty());
         let result = result.map(whole);
@@ -73,7 +74,12 @@ impl Render for JobView {
             .field_if("deleted at", self.removed_at.map(instant))
             .field_if("deadline", rules.deadline.map(instant))
             .field_if("timeout", rules.timeout_ms.map(|ms| or_off(ms, duration)))
-            .field_each("waiting", self.waiting.iter().map(|it| &it.detail))
+            .field_each(
+                "waiting",
+                self.waiting
+                    .iter()
+                    .map(|reason| adviser.foreign(&reason.detail)),
+            )
             .field_each("depends on", rules.depends_on.iter().map(dependency))
             .field_if(
                 "origin",
@@ -158,7 +164,7 @@ fn progress_or_reason(job: &JobView) -> String {
 }
 
 impl Render for QueueEvent {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let text = match self.kind {
             EventKind::Job(job) => {
                 let attempt = Some(job.attempts).filter(|attempts| *attempts > 0);

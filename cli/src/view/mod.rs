@@ -21,7 +21,7 @@ mod worker;
 
 pub(crate) use backup::{BackupDocument, NewClusterDocument, SurvivorDocument};
 pub(crate) use batch::{bar_line, total};
-pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, QUOTA_REMEDY};
+pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, quota_hint};
 pub(crate) use cause::CauseReport;
 pub(crate) use clean::Cleaned;
 pub(crate) use cluster::{ClusterDocument, DiskRow, LevelDocument, MembersDocument, NodeRow};
@@ -33,6 +33,7 @@ pub(crate) use queue::{AffectedJobs, failed_note};
 pub(crate) use reason::{Reason, details};
 pub(crate) use text::{by_state, duration, more_dead, or_dash};
 
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use serde::Serialize;
@@ -56,7 +57,7 @@ impl<T: Item> Document for List<T> {
 }
 
 impl<T: Item> Render for List<T> {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         T::list(&self.0)
     }
 }

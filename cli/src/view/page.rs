@@ -1,6 +1,7 @@
 //! The first items of a list, which say so if there are more.
 
 use super::Item;
+use crate::advice::Adviser;
 use crate::errors::Outcome;
 use crate::output::{Document, Output, Render};
 use crate::table::Table;
@@ -52,7 +53,7 @@ impl<T: Item> Document for Page<T> {
 }
 
 impl<T: Item> Render for Page<T> {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         T::list(&self.items)
     }
 }

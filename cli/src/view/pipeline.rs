@@ -2,6 +2,7 @@
 
 use super::Item;
 use super::text::{age, duration, excerpt, file_names, instant, joined, more_dead, or_dash};
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::pipeline::graph::{self, Node};
 use crate::pipeline::origin::input_of;
@@ -64,19 +65,19 @@ fn detail(stage: &Stage, is_edition_2: bool) -> String {
 impl Document for PipelineSpec {}
 
 impl Render for PipelineSpec {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         graph::table(&nodes(self))
     }
 }
 
 impl Render for PipelineView {
-    fn table(&self) -> Table {
+    fn table(&self, adviser: &Adviser) -> Table {
         Table::fields()
             .field("pipeline", &self.name)
             .field("version", self.version)
             .field_if("edition", self.spec.edition)
             .field("created", instant(self.created))
-            .then(self.spec.table())
+            .then(self.spec.table(adviser))
     }
 }
 
@@ -203,7 +204,7 @@ impl Document for RunReport {
 }
 
 impl Render for RunReport {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let inputs = self.inputs().into_iter();
         let inputs = inputs.map(|(job, input)| format!("{input} ({job})"));
         let fields = run_fields(&self.view).field_each("dead input", inputs);
@@ -212,7 +213,7 @@ impl Render for RunReport {
 }
 
 impl Render for RunView {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         run_fields(self).then(stage_table(self))
     }
 }

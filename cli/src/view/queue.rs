@@ -2,10 +2,11 @@
 
 use super::Item;
 use super::text::{duration, instant, or_off, size, word};
-use crate::contexts::advice;
+use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::{Columns, Table};
 use quorate_core::clock;
+use quorate_core::error::Hint;
 use quorate_core::text::count;
 use quorate_core::types::LogTime;
 use quorate_work_queue::machine::QueueView;
@@ -32,29 +33,38 @@ fn has_failed_jobs(queue: &QueueView) -> bool {
 }
 
 /// Returns the remark on the dead jobs of a queue: when they are deleted, and the command that shows their causes.
-pub(super) fn dead_remark(queue: &QueueView) -> Option<String> {
-    let removal = dead_removal(queue).map(|time| format!("the first is deleted {time}; "));
-    let remark = format!(
-        "{}`quorate queue causes {}` shows why they failed",
-        removal.unwrap_or_default(),
-        queue.name
+pub(super) fn dead_remark(queue: &QueueView, adviser: &Adviser) -> Option<String> {
+    if queue.held_dead == 0 {
+        return None;
+    }
+    let removal = dead_removal(queue).map(|time| format!("the first is deleted {time}"));
+    let hint = Hint::command(
+        "",
+        ["queue", "causes", queue.name.as_str()],
+        "shows why they failed",
     );
-    (queue.held_dead > 0).then(|| advice::for_command(&remark))
+    match removal {
+        Some(removal) => Some(adviser.remark(&removal, &hint)),
+        None => adviser.hint(&hint),
+    }
 }
 
 /// Returns the note below a list of queues, if any has failed jobs.
-pub(crate) fn failed_note(queues: &[QueueView]) -> Option<String> {
+pub(crate) fn failed_note(queues: &[QueueView], adviser: &Adviser) -> Option<String> {
     let failed = queues.iter().filter(|queue| has_failed_jobs(queue));
     // The deletion of dead jobs is the most urgent.
     let urgency = |queue: &&QueueView| (queue.dead_removed_at.is_none(), queue.dead_removed_at);
     let queue = failed.min_by_key(urgency)?;
     let name = &queue.name;
-    Some(match dead_remark(queue) {
+    Some(match dead_remark(queue, adviser) {
         Some(remark) => format!(
             "{name} has {}; {remark}.",
             count(queue.held_dead, "dead job")
         ),
-        None => format!("`quorate queue causes {name}` shows why its dead letters failed."),
+        None => format!(
+            "{} shows why its dead letters failed.",
+            adviser.command(["queue", "causes", name.as_str()])
+        ),
     })
 }
 
@@ -64,7 +74,7 @@ fn rate(per_second: Option<f64>, burst: Option<u32>) -> Option<String> {
 }
 
 impl Render for QueueView {
-    fn table(&self) -> Table {
+    fn table(&self, adviser: &Adviser) -> Table {
         let (counts, settings) = (self.counts, &self.settings);
         let mut kept = settings.retention_ms;
         kept.dead = settings.kept_dead_ms();
@@ -100,7 +110,12 @@ impl Render for QueueView {
             .field("paused", self.paused)
             .field_if("moved to", self.moved_to.as_ref())
             .field_if("draining", self.draining.then_some(true))
-            .field_each("waiting", self.waiting.iter().map(|it| &it.detail))
+            .field_each(
+                "waiting",
+                self.waiting
+                    .iter()
+                    .map(|reason| adviser.foreign(&reason.detail)),
+            )
             .field("ready", counts.ready)
             .field("delayed", counts.delayed)
             .field("blocked", counts.blocked)
@@ -108,7 +123,7 @@ impl Render for QueueView {
             .field("completed", counts.completed)
             .field("dead", counts.dead)
             .field("cancelled", counts.cancelled)
-            .field_if("dead jobs", dead_remark(self))
+            .field_if("dead jobs", dead_remark(self, adviser))
             .field("payloads", payloads)
             .field("oldest ready", oldest(self))
             .field("lease", duration(settings.lease_ms))
@@ -177,7 +192,7 @@ impl AffectedJobs {
 impl Document for AffectedJobs {}
 
 impl Render for AffectedJobs {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         Table::fields().below(&format!("{} {}", count(self.count, "job"), self.action))
     }
 }

@@ -2,11 +2,12 @@
 
 use super::queue::dead_remark;
 use super::text::{age, instant, joined, or_dash, word};
-use super::{Item, QUOTA_PROBLEM, QUOTA_REMEDY, bar_line, unskipped_dead};
-use crate::contexts::advice;
+use super::{Item, QUOTA_PROBLEM, bar_line, quota_hint, unskipped_dead};
+use crate::advice::Adviser;
 use crate::output::Document;
 use crate::pipeline::origin::input_of;
 use crate::table::{Fit, Table};
+use quorate_core::error::Hint;
 use quorate_core::text::count;
 use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{
@@ -47,7 +48,7 @@ impl Reason {
             .collect()
     }
 
-    pub(crate) fn of_queue(queue: QueueView) -> Vec<Self> {
+    pub(crate) fn of_queue(queue: QueueView, adviser: &Adviser) -> Vec<Self> {
         let counts = queue.counts;
         let mut state = match counts.unfinished() {
             0 => "no job waits or runs".to_owned(),
@@ -74,10 +75,14 @@ impl Reason {
         ] {
             state.extend(applies.then(|| format!("; {text}")));
         }
-        let dead = count(queue.held_dead, "dead job");
-        let dead = dead_remark(&queue).map(|remark| format!("{dead}; {remark}"));
+        let mut dead = count(queue.held_dead, "dead job");
+        if let Some(remark) = dead_remark(&queue, adviser) {
+            dead += &format!("; {remark}");
+        }
         let mut reasons = Self::all("queue", &queue.name, queue.waiting, state);
-        reasons.extend(dead.map(|dead| Self::remark("queue", &queue.name, &dead)));
+        if queue.held_dead > 0 {
+            reasons.push(Self::remark("queue", &queue.name, &dead));
+        }
         reasons
     }
 
@@ -105,9 +110,12 @@ impl Reason {
         Self::all("job", &job.id, job.waiting, state)
     }
 
-    pub(crate) fn of_batch(batch: &BatchView) -> Self {
+    pub(crate) fn of_batch(batch: &BatchView, adviser: &Adviser) -> Self {
         let state = match batch.state {
-            BatchState::Open => "not sealed; `quorate batch seal` lets it end".to_owned(),
+            BatchState::Open => adviser.remark(
+                "not sealed",
+                &Hint::command("", ["batch", "seal"], "lets it end"),
+            ),
             BatchState::Running => format!(
                 "{} running, {} waiting",
                 batch.counts.leased,
@@ -149,17 +157,21 @@ impl Reason {
         Self {
             kind,
             name: name.to_string(),
-            waiting: Err(advice::for_command(text)),
+            waiting: Err(text.to_owned()),
         }
     }
 
     /// `shown` is the number of the unfinished runs that the report describes.
-    pub(crate) fn of_pipeline(name: &Name, unfinished: usize, shown: usize) -> Self {
+    pub(crate) fn of_pipeline(
+        name: &Name,
+        unfinished: usize,
+        shown: usize,
+        adviser: &Adviser,
+    ) -> Self {
         let mut state = count(unfinished as u64, "unfinished run");
         if shown < unfinished {
-            state += &format!(
-                ", of which the first {shown} follow; `quorate pipeline runs {name}` lists more"
-            );
+            let runs = adviser.command(["pipeline", "runs", name.as_str()]);
+            state += &format!(", of which the first {shown} follow; {runs} lists more");
         }
         Self::remark("pipeline", name, &state)
     }
@@ -178,12 +190,19 @@ impl Reason {
     }
 
     /// Returns the state of the cluster's files if they have reached their quota.
-    pub(crate) fn of_files(store: &BlobStoreView) -> Option<Self> {
+    pub(crate) fn of_files(store: &BlobStoreView, adviser: &Adviser) -> Option<Self> {
         store.is_full().then(|| Self {
             kind: "cluster",
             name: store.cluster_id.to_string(),
-            waiting: Err(format!("{QUOTA_PROBLEM}; {QUOTA_REMEDY}")),
+            waiting: Err(adviser.remark(QUOTA_PROBLEM, &quota_hint())),
         })
+    }
+
+    /// Makes the commands in the explanation of a rule, which a server has written, act on the selected cluster.
+    pub(crate) fn render_advice(&mut self, adviser: &Adviser) {
+        if let Ok(waiting) = &mut self.waiting {
+            waiting.detail = adviser.foreign(&waiting.detail);
+        }
     }
 
     /// Returns the name and the rule, without the text, which changes as time passes. `quorate why --watch` prints again when

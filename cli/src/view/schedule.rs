@@ -2,6 +2,7 @@
 
 use super::Item;
 use super::text::{duration, excerpt, or_dash, or_off, word};
+use crate::advice::Adviser;
 use crate::output::Render;
 use crate::table::Table;
 use quorate_work_queue::{LogTime, ScheduleView};
@@ -11,7 +12,7 @@ fn tick(at: LogTime) -> String {
 }
 
 impl Render for ScheduleView {
-    fn table(&self) -> Table {
+    fn table(&self, adviser: &Adviser) -> Table {
         let schedule = &self.schedule;
         let timeout_ms = schedule.job.rules().timeout_ms;
         let last = self.last.iter().map(|last| match last.job {
@@ -27,7 +28,12 @@ impl Render for ScheduleView {
             .field_if("timeout", timeout_ms.map(|ms| or_off(ms, duration)))
             .field("missed", word(schedule.missed))
             .field("overlap", word(schedule.overlap))
-            .field_each("waiting", self.waiting.iter().map(|it| &it.detail))
+            .field_each(
+                "waiting",
+                self.waiting
+                    .iter()
+                    .map(|reason| adviser.foreign(&reason.detail)),
+            )
             .field_each("last", last)
             .field_each("next", self.next.iter().copied().map(tick))
     }

@@ -2,6 +2,7 @@
 
 use super::Item;
 use super::text::{age, instant, joined, or_dash, word};
+use crate::advice::Adviser;
 use crate::output::Render;
 use crate::table::Table;
 use quorate_work_queue::{Resources, WorkerQueue, WorkerState, WorkerView};
@@ -12,7 +13,7 @@ pub(super) fn resources(resources: &Resources) -> Option<String> {
 }
 
 impl Render for WorkerView {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let jobs = self.jobs.iter();
         let jobs =
             jobs.map(|job| format!("{} in {}, for {}", job.job, job.queue, age(job.started)));

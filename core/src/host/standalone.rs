@@ -56,12 +56,7 @@ pub const LOST_MAJORITY: &str = "if a majority of the voters has lost its data, 
     or `quorate cluster restore` with a backup (see docs/backup.md)";
 /// The memory of a node.
 pub const MEMORY_BYTES: Setting = Setting("QUORATE_MEMORY_BYTES", "NodeConfig::memory_bytes");
-/// The state of a queue whose database may be a copy. A ready process begins its reason with this text, by which the hints of all
-/// versions recognize that state.
-#[doc(hidden)]
-pub const COPIED_STORE: &str =
-    "the tables of the queue were copied, moved or emptied, so it deletes no blobs and no backups";
-/// The remedy for that state.
+/// The remedy if the database of a queue may be a copy.
 #[doc(hidden)]
 pub const DECLARE_STORE: &str = "run `quorate store declare copy` on this database, or `quorate store declare original` if no \
     other one continues this queue";

@@ -1,7 +1,7 @@
 //! Properties of the requests in flight: whether they can be retried, and their errors after a timeout.
 
 use super::load::Load;
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, Hint};
 use crate::machine::{Origin, StateMachine};
 use crate::replica::{Request, Response};
 use tokio::sync::oneshot;
@@ -39,8 +39,13 @@ impl<M: StateMachine> Request<M> {
             Self::Execute(_) => no_response(),
             Self::Change(_) => Error::new(
                 Code::OutcomeUnknown,
-                "the leader did not confirm the change; `quorate cluster status` shows whether it has begun",
-            ),
+                "the leader did not confirm the change",
+            )
+            .with_hint(Hint::command(
+                "",
+                ["cluster", "status"],
+                "shows whether it has begun",
+            )),
             _ => Error::new(
                 Code::DeadlineExceeded,
                 "no response in time; retry the request",

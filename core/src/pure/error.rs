@@ -182,6 +182,8 @@ struct Advice {
     hints: Vec<Hint>,
     /// The context of the cluster that has reported the error, if the operation uses several clusters.
     context: Option<String>,
+    /// The detail as it was before the name of the server was added.
+    own_detail: Option<String>,
 }
 
 /// What precedes each hint in `detail`.
@@ -297,6 +299,25 @@ impl Error {
         self.detail = format!("{}{HINT_SEPARATOR}{hint}", self.detail);
         self.advice.get_or_insert_default().hints.push(hint);
         self
+    }
+
+    /// Adds the name of the server that has reported the error to `detail`.
+    #[cfg(feature = "client")]
+    pub(crate) fn reported_by(mut self, server: &str) -> Self {
+        let named = format!("{server} reports: {}", self.detail);
+        let own_detail = std::mem::replace(&mut self.detail, named);
+        self.advice.get_or_insert_default().own_detail = Some(own_detail);
+        self
+    }
+
+    /// Returns `detail` as the server has sent it, for a place that already names the server.
+    #[doc(hidden)]
+    pub fn detail_without_server(&self) -> &str {
+        let own_detail = self
+            .advice
+            .as_ref()
+            .and_then(|advice| advice.own_detail.as_deref());
+        own_detail.unwrap_or(&self.detail)
     }
 
     /// Records the context of the cluster that has reported the error, in an operation that uses several clusters.

@@ -24,6 +24,8 @@ macro_rules! reasons {
 }
 
 reasons! {
+    /// The server has no such route or method, because it is older than the client, or belongs to another pattern.
+    NoSuchRoute "no_such_route";
     /// The store of an election has not responded in time.
     StoreSilent "store_silent";
     /// The workers of a stage do not know the command that the pipeline has for it.

@@ -5,6 +5,8 @@ pub mod error;
 pub mod hash;
 mod hint;
 pub mod lease;
+#[doc(hidden)]
+pub mod legacy;
 pub mod machine;
 pub mod metrics;
 #[doc(hidden)]

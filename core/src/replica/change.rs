@@ -4,7 +4,7 @@
 //! is replaced. The module `members` describes the roles and the steps of a change.
 
 use super::members::{MEMBERS_MAX, Member, Members, Role};
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, Hint};
 use crate::standalone::PEERS;
 use crate::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -71,9 +71,8 @@ impl Members {
             }
             let member = next.member(*node)?;
             if member.role != Role::Learner {
-                return Err(Error::invalid(format!(
-                    "node {node} is not a learner; `quorate cluster status` shows the roles"
-                )));
+                let hint = Hint::command("", ["cluster", "status"], "shows the roles");
+                return Err(Error::invalid(format!("node {node} is not a learner")).with_hint(hint));
             }
             member.role = Role::Joining;
         }
@@ -118,16 +117,34 @@ impl Members {
 
     /// Returns the error for a request that must wait for another change.
     pub(super) fn change_in_progress(&self) -> Error {
-        let detail = match (self.first_with(Role::Joining), self.first_with(Role::Retiring)) {
-            (Some(node), _) => format!(
-                "node {node} is still joining; wait until it has caught up, or cancel that change with `quorate cluster remove {node}`"
+        let (problem, hint) = match (
+            self.first_with(Role::Joining),
+            self.first_with(Role::Retiring),
+        ) {
+            (Some(node), _) => (
+                format!("node {node} is still joining"),
+                Hint::command(
+                    "wait until it has caught up, or cancel that change with",
+                    ["cluster", "remove", &node.to_string()],
+                    "",
+                ),
             ),
-            (None, Some(node)) => format!(
-                "node {node} is removed when a majority of the other voters is available; start them, or cancel the removal with `quorate cluster promote {node}`"
+            (None, Some(node)) => (
+                format!("node {node} is removed when a majority of the other voters is available"),
+                Hint::command(
+                    "start them, or cancel the removal with",
+                    ["cluster", "promote", &node.to_string()],
+                    "",
+                ),
             ),
-            (None, None) => "the members are being changed; retry when `quorate cluster status` shows the result".to_owned(),
+            (None, None) => (
+                "the members are being changed".to_owned(),
+                Hint::command("retry when", ["cluster", "status"], "shows the result"),
+            ),
         };
-        Error::new(Code::ChangeInProgress, detail).retry_after_ms(500)
+        Error::new(Code::ChangeInProgress, problem)
+            .with_hint(hint)
+            .retry_after_ms(500)
     }
 
     fn first_with(&self, role: Role) -> Option<NodeId> {
@@ -149,9 +166,8 @@ impl Members {
         } else {
             "is not a member"
         };
-        Error::not_found(format!(
-            "node {node} {state}; `quorate cluster status` shows the members"
-        ))
+        let hint = Hint::command("", ["cluster", "status"], "shows the members");
+        Error::not_found(format!("node {node} {state}")).with_hint(hint)
     }
 
     fn add(&mut self, mut new: Member) -> Result<(), Error> {
@@ -169,10 +185,15 @@ impl Members {
             .iter()
             .find(|member| member.peer == *peer && !member.role.will_leave())
         {
-            let old = old.raft_id;
-            format!(
-                "{peer} is the address of node {old}; to replace it, run `quorate cluster replace {old} {peer}`"
-            )
+            let old = old.raft_id.to_string();
+            let hint = Hint::command(
+                "to replace it, run",
+                ["cluster", "replace", &old, &peer.to_string()],
+                "",
+            );
+            return Err(
+                Error::invalid(format!("{peer} is the address of node {old}")).with_hint(hint),
+            );
         } else if self.is_used(new.raft_id) {
             format!(
                 "the ID {} belongs to a present or former member, and is never used again; omit it, and the cluster chooses one",

@@ -8,7 +8,7 @@ use super::replica::Replica;
 use super::request::{RequestId, Response};
 use super::wire;
 use crate::codec;
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, Hint};
 use crate::machine::StateMachine;
 use crate::planted;
 use crate::types::{ClockReading, LogIndex, NodeId};
@@ -64,9 +64,13 @@ impl<M: StateMachine> Replica<M> {
         let is_learner = |node: &&NodeId| !self.group.members.has_role(**node, Role::votes);
         let mut promoted = change.promote.iter().filter(is_learner);
         if let Some(node) = promoted.find(|node| !self.has_caught_up(**node, now)) {
-            return Err(Error::invalid(format!(
-                "node {node} has not caught up with the leader; promote it when `quorate cluster status` shows it as ready"
-            )));
+            let hint = Hint::command(
+                "promote it when",
+                ["cluster", "status"],
+                "shows it as ready",
+            );
+            let problem = format!("node {node} has not caught up with the leader");
+            return Err(Error::invalid(problem).with_hint(hint));
         }
         // A node that this change adds counts as available. `may_step` later waits until it has caught up.
         let is_available =
@@ -194,9 +198,10 @@ impl<M: StateMachine> Replica<M> {
     /// Fails the request for a change whose entry this leader has not applied in its term.
     pub(super) fn abandon_membership_change(&mut self) {
         if let Some(id) = self.change_request.take() {
-            let detail = "the leader changed before the change was confirmed; `quorate cluster status` shows whether it has begun";
-            self.group
-                .respond(id, Err(Error::new(Code::OutcomeUnknown, detail)));
+            let problem = "the leader changed before the change was confirmed";
+            let hint = Hint::command("", ["cluster", "status"], "shows whether it has begun");
+            let error = Error::new(Code::OutcomeUnknown, problem).with_hint(hint);
+            self.group.respond(id, Err(error));
         }
     }
 

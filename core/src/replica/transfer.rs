@@ -3,7 +3,7 @@
 use super::input::PeerReport;
 use super::members::Role;
 use super::replica::Replica;
-use crate::error::Error;
+use crate::error::{Error, Hint};
 use crate::machine::StateMachine;
 use crate::types::{ClockReading, NodeId};
 use std::cmp::Reverse;
@@ -29,9 +29,10 @@ impl<M: StateMachine> Replica<M> {
     ) -> Result<NodeId, Error> {
         let best = || self.best_follower(now, |node, _| self.has_caught_up(node, now));
         let Some(node) = to.or_else(best) else {
-            return Err(Error::invalid(
-                "no other voter has caught up with the leader; `quorate cluster status` shows the members",
-            ));
+            let hint = Hint::command("", ["cluster", "status"], "shows the members");
+            return Err(
+                Error::invalid("no other voter has caught up with the leader").with_hint(hint),
+            );
         };
         if self.group.members.get(node).is_none() {
             return Err(self.group.members.no_such_member(node));
@@ -40,9 +41,12 @@ impl<M: StateMachine> Replica<M> {
             if !self.group.members.has_role(node, Role::is_new_voter)
                 || !self.has_caught_up(node, now)
             {
-                return Err(Error::invalid(format!(
-                    "node {node} cannot lead; choose a voter that `quorate cluster status` shows as ready"
-                )));
+                let hint = Hint::command(
+                    "choose a voter that",
+                    ["cluster", "status"],
+                    "shows as ready",
+                );
+                return Err(Error::invalid(format!("node {node} cannot lead")).with_hint(hint));
             }
             self.raw.transfer_leader(node.0);
         }

@@ -6,7 +6,7 @@
 use super::LOGIN_TIMEOUT;
 use super::rules::{Elections, Input, Output, Request, Response, SILENT};
 use futures::StreamExt as _;
-use quorate_core::error::{Error, Kind};
+use quorate_core::error::{Error, Kind, Reason};
 use quorate_core::retry::Backoff;
 use quorate_core::store::{Claim, LeaseStore, Record, Stored};
 use quorate_core::types::{MonoInstant, Name};
@@ -193,7 +193,8 @@ pub(super) async fn within<T>(
         Err(Error::no_quorum(format!(
             "{SILENT} within {} ms; check its address and the network",
             crate::millis(limit)
-        )))
+        ))
+        .with_reason(Reason::StoreSilent))
     })
 }
 

@@ -14,7 +14,7 @@ mod tests;
 pub use service::StoreService;
 
 use crate::Election;
-use quorate_core::error::Error;
+use quorate_core::error::{Error, Reason};
 use quorate_core::retry::Backoff;
 use quorate_core::store::LeaseStore;
 use std::path::Path;
@@ -37,7 +37,8 @@ pub async fn first_contact(handle: &Election, election: &str) -> Result<(), Erro
     loop {
         match handle.get(election).await {
             Err(error)
-                if error.detail.contains(rules::SILENT) && begin.elapsed() < LOGIN_TIMEOUT =>
+                if error.reason() == Some(Reason::StoreSilent)
+                    && begin.elapsed() < LOGIN_TIMEOUT =>
             {
                 sleep(backoff.failed(&error, "the store is not available yet")).await;
             }

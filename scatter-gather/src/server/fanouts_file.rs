@@ -12,6 +12,7 @@
 use crate::definition::{FANOUTS_MAX, FanoutSpec};
 use quorate_core::encoding::BYTE_ORDER_MARK;
 use quorate_core::files;
+use quorate_core::legacy::without_position;
 use quorate_core::runtime::extract;
 use quorate_core::types::Name;
 use serde_json::value::RawValue;
@@ -72,7 +73,7 @@ fn parse_json(text: &str) -> Result<BTreeMap<String, FanoutSpec>, String> {
         Ok(spec) => Ok((name, spec)),
         Err(error) => {
             // The position in the error is not that in the file.
-            let problem = error.detail.split(" at line ").next().unwrap_or_default();
+            let problem = without_position(&error.detail);
             Err(format!("{name}: {problem}"))
         }
     };

@@ -41,3 +41,12 @@ fn every_error_code_is_documented() {
         );
     }
 }
+
+#[test]
+fn every_reason_of_an_error_is_documented() {
+    let page = quorate_tidy::read("docs/api.md");
+    for reason in quorate_core::error::Reason::ALL {
+        let row = format!("| `{reason}` |");
+        assert!(page.contains(&row), "docs/api.md has no row {row}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::field::{COUNT_MAX, at_most, blob, blobs, range, text, within};
 use crate::machine::{CacheKey, CacheNote, PipelineSpec, Stage, limits};
-use quorate_core::error::Error;
+use quorate_core::error::{Error, Hint};
 use quorate_core::types::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,12 +77,19 @@ impl PipelineSpec {
     pub(crate) fn check_stored_files(&self) -> Result<(), Error> {
         for stage in &self.stages {
             for path in &stage.files {
-                ensure!(
-                    stage.stored_files.keys().any(|it| is_within(it, path)),
-                    InvalidArgument,
-                    "stage {}: files: {path:?} has no content; store the pipeline with `quorate pipeline apply`, or upload the file and name it in stored_files",
-                    stage.name
-                );
+                if !stage
+                    .stored_files
+                    .keys()
+                    .any(|stored| is_within(stored, path))
+                {
+                    let problem = format!("stage {}: files: {path:?} has no content", stage.name);
+                    let hint = Hint::command(
+                        "store the pipeline with",
+                        ["pipeline", "apply"],
+                        ", or upload the file and name it in stored_files",
+                    );
+                    return Err(Error::invalid(problem).with_hint(hint));
+                }
             }
         }
         Ok(())

@@ -6,7 +6,7 @@
 use super::field::{self, each};
 use crate::machine::{Command, Settings, limits};
 use bytes::Bytes;
-use quorate_core::error::Error;
+use quorate_core::error::{Code, Error, Hint};
 
 /// Whether [`at_level`] can change or reject the command.
 pub fn depends_on_level(command: &Command) -> bool {
@@ -52,22 +52,26 @@ pub fn at_level(command: &mut Command, level: u16) -> Result<(), Error> {
 /// # Errors
 /// `level_not_active`.
 pub fn feature_at_level(feature: &str, needed: u16, level: u16) -> Result<(), Error> {
-    ensure!(
-        level >= needed,
-        LevelNotActive,
-        "{feature} needs machine level {needed}; update all nodes, and then run `quorate cluster upgrade`"
-    );
+    if level < needed {
+        let problem = format!("{feature} needs machine level {needed}");
+        let hint = Hint::command("update all nodes, and then run", ["cluster", "upgrade"], "");
+        return Err(Error::new(Code::LevelNotActive, problem).with_hint(hint));
+    }
     Ok(())
 }
 
 /// Checks the size of a payload, a result or a checkpoint.
 pub(super) fn bytes(field: &str, len: usize, level: u16) -> Result<(), Error> {
-    let (max, next) = (limits::PAYLOAD_BYTES_MAX, limits::INLINE_BYTES_MAX);
-    ensure!(
-        len <= max || level >= limits::DISK_LEVEL,
-        TooLarge,
-        "{field}: the value has {len} bytes, but the limit is {max}; store it as a blob, or run `quorate cluster upgrade`, \
-         which raises the limit to {next}"
-    );
+    let max = limits::PAYLOAD_BYTES_MAX;
+    if len > max && level < limits::DISK_LEVEL {
+        let problem = format!("{field}: the value has {len} bytes, but the limit is {max}");
+        let effect = format!(", which raises the limit to {}", limits::INLINE_BYTES_MAX);
+        let hint = Hint::command(
+            "store it as a blob, or run",
+            ["cluster", "upgrade"],
+            &effect,
+        );
+        return Err(Error::new(Code::TooLarge, problem).with_hint(hint));
+    }
     field::bytes(field, len)
 }

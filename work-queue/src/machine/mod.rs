@@ -36,8 +36,6 @@ pub(crate) use jobs::calendar;
 pub use jobs::death::STALLED;
 pub use leader_state::QueueLeaderState;
 pub use queries::statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
-#[cfg(feature = "server")]
-pub(crate) use queries::waiting::{IS_QUARANTINED, NO_PROVIDER};
 pub(crate) use space::blobs::Folder;
 #[cfg(feature = "next-level")]
 #[doc(hidden)]

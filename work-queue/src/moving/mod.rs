@@ -84,7 +84,7 @@ pub struct Cluster {
 impl Cluster {
     /// Adds the name of the cluster to an error.
     fn named<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
-        result.map_err(|error| within(&self.name, error))
+        result.map_err(|error| within(&self.name, error).in_context(&self.name))
     }
 
     async fn queue(&self, name: &Name) -> Result<Option<QueueView>, Error> {

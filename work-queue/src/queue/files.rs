@@ -6,7 +6,7 @@ use crate::blobs::{BlobEntry, BlobError, Blobs, Listing, OWN, Source};
 use crate::file_list::{self, FileList};
 use crate::machine::{Answer, Blob, BlobStoreView, FolderState, Query, limits};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_core::error::Error;
+use quorate_core::error::{Code, Error, Hint};
 use quorate_core::lock;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -38,13 +38,18 @@ impl From<Blobs> for Files {
 
 /// Fails if the cluster may store no further files.
 pub(crate) fn check_quota(view: &BlobStoreView) -> Result<(), Error> {
-    ensure!(
-        !view.is_full(),
-        OverQuota,
-        "the files of this cluster have {} bytes, and their quota is {}; wait for the cleanup, or raise the quota with `quorate blobs configure`",
-        view.usage.bytes,
-        view.settings.quota_bytes
-    );
+    if view.is_full() {
+        let problem = format!(
+            "the files of this cluster have {} bytes, and their quota is {}",
+            view.usage.bytes, view.settings.quota_bytes
+        );
+        let hint = Hint::command(
+            "wait for the cleanup, or raise the quota with",
+            ["blobs", "configure"],
+            "",
+        );
+        return Err(Error::new(Code::OverQuota, problem).with_hint(hint));
+    }
     Ok(())
 }
 

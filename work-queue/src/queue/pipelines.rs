@@ -7,7 +7,7 @@ use crate::machine::{
     PipelineSpec, PipelineView, Query, Reply, RunId, RunState, RunView, limits,
 };
 use futures::{Stream, TryStreamExt as _, stream};
-use quorate_core::error::{Code, Error};
+use quorate_core::error::{Code, Error, Hint};
 use quorate_core::retry::{Backoff, lacks_room};
 use quorate_core::types::Name;
 use serde::Serialize;
@@ -52,9 +52,16 @@ pub(crate) fn halve_request(
 
 /// Explains the error of a cluster, a server or a sidecar that lacks the cache.
 fn needs_level_3(error: Error) -> Error {
-    let detail = "edition 2, publish, by and the cleaning of a pipeline need machine level 3; update all nodes, and then run `quorate cluster upgrade`. Sidecars need the update too";
+    let problem = "edition 2, publish, by and the cleaning of a pipeline need machine level 3";
     match error.code {
-        Code::Unimplemented | Code::LevelNotActive => Error::new(Code::LevelNotActive, detail),
+        Code::Unimplemented | Code::LevelNotActive => {
+            let hint = Hint::command(
+                "update all nodes, and then run",
+                ["cluster", "upgrade"],
+                ". Sidecars need the update too",
+            );
+            Error::new(Code::LevelNotActive, problem).with_hint(hint)
+        }
         _ => error,
     }
 }

@@ -4,7 +4,7 @@ use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::parse;
 use clap::Args;
-use quorate_core::error::Error;
+use quorate_core::error::{Error, Hint};
 use quorate_core::types::{FencingToken, Name};
 use quorate_leader_election::Election;
 use quorate_leader_election::api::json;
@@ -109,9 +109,8 @@ impl Transfer {
                 return Err(Failure::refused(text));
             }
             if Instant::now() >= end {
-                return Err(Failure::temporary(
-                    "the leader has not finished yet; `quorate election watch` shows when it does",
-                ));
+                let hint = Hint::command("", ["election", "watch"], "shows when it does");
+                return Err(Failure::temporary("the leader has not finished yet").with_hint(hint));
             }
             tokio::time::sleep(INTERVAL).await;
         }

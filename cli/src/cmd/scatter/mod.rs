@@ -2,6 +2,7 @@
 
 mod check;
 
+use crate::advice::Adviser;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render, write_out};
 use crate::rest;
@@ -155,7 +156,7 @@ struct Explanation(Value);
 impl Document for Explanation {}
 
 impl Render for Explanation {
-    fn table(&self) -> Table {
+    fn table(&self, _: &Adviser) -> Table {
         let text = |value: &Value| match value {
             Value::Null => "–".to_owned(),
             Value::String(text) => text.clone(),

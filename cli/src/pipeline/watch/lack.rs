@@ -1,8 +1,9 @@
 //! Reports the stages of a run that lack their workers, with the command that helps.
 
 use super::{Mode, release};
-use crate::contexts::advice;
+use crate::advice::Adviser;
 use crate::tunnel;
+use quorate_core::legacy::Lack;
 use quorate_work_queue::{Name, Queue, RunView};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,28 +12,6 @@ use std::time::{Duration, Instant};
 const REPORT_AFTER: Duration = Duration::from_millis(2_500);
 /// The interval at which the remedy is determined again.
 const REVIEW_EVERY: Duration = Duration::from_secs(15);
-
-/// What keeps the jobs of a stage from running.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lack {
-    Workers,
-    Resources,
-    /// The workers return the jobs, because their file has another command.
-    Command,
-}
-
-impl Lack {
-    /// Classifies a reason for waiting. Its rule is not enough, because busy workers have the same rules.
-    pub(super) fn of(reason: &str) -> Option<Self> {
-        let known = [
-            ("no worker has ", Self::Workers),
-            ("no worker provides ", Self::Resources),
-            ("the file of this worker differs", Self::Command),
-        ];
-        let found = known.into_iter().find(|(words, _)| reason.contains(words));
-        found.map(|(_, lack)| lack)
-    }
-}
 
 /// The reports about the stages of one run.
 #[derive(Default)]
@@ -49,6 +28,7 @@ impl Reports {
         run: &RunView,
         mode: Mode,
         lacks: &BTreeMap<Name, Lack>,
+        adviser: &Adviser,
     ) -> String {
         self.due.retain(|stage, _| lacks.contains_key(stage));
         let (mut lines, now) = (String::new(), Instant::now());
@@ -58,11 +38,10 @@ impl Reports {
                 continue;
             }
             *due = now + REVIEW_EVERY;
-            if let Some(remedy) = remedy(queue, run, mode, stage, lack).await
+            if let Some(remedy) = remedy(queue, run, mode, stage, lack, adviser).await
                 && self.last.get(stage) != Some(&remedy)
             {
-                let shown = advice::for_command(&remedy);
-                lines += &format!("stage {stage} lacks its workers: {shown}\n");
+                lines += &format!("stage {stage} lacks its workers: {remedy}\n");
                 self.last.insert(stage.clone(), remedy);
             }
         }
@@ -76,6 +55,7 @@ async fn remedy(
     mode: Mode,
     name: &Name,
     lack: Lack,
+    adviser: &Adviser,
 ) -> Option<String> {
     if mode == Mode::Local {
         let text = "if this host has the resources of the stage, repeat this command with --provides NAME=VALUE";
@@ -88,12 +68,16 @@ async fn remedy(
         .ok()?;
     let stage = stored.spec.stages.iter().find(|it| it.name == *name)?;
     let has_command = !stage.command.is_empty() || stage.http.is_some();
-    let work = match has_command {
-        true => format!(
-            "quorate pipeline work {} --stage {name}",
-            release::quoted(release::file())
-        ),
-        false => format!("quorate work {} -- COMMAND", stage.queue.as_ref()?),
+    let work = if has_command {
+        adviser.command_line([
+            "pipeline",
+            "work",
+            release::file(),
+            "--stage",
+            name.as_str(),
+        ])
+    } else {
+        adviser.command_line(["work", stage.queue.as_ref()?.as_str(), "--", "COMMAND"])
     };
     Some(match (lack, tunnel::kubectl().filter(|_| has_command)) {
         (Lack::Command, kubectl) => {

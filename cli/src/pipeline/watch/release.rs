@@ -4,8 +4,9 @@ use crate::errors::{Failure, Outcome};
 use crate::pipeline::definition::Definition;
 use crate::pipeline::resume::say;
 use crate::tunnel::{self, Kubectl};
+use quorate_core::error::{Hint, Reason};
 use quorate_core::files;
-use quorate_core::text::{hex, on_one_line, with_line_feeds};
+use quorate_core::text::{hex, on_one_line, shell_word, with_line_feeds};
 use quorate_runner::agent;
 use quorate_work_queue::{Name, PipelineSpec};
 use serde_json::Value;
@@ -19,8 +20,6 @@ use std::time::Duration;
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
 /// The limit of Kubernetes on the size of a ConfigMap.
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
-/// The words with which a server refuses a run whose workers have other commands.
-const UNKNOWN_COMMAND: &str = "do not know its command";
 
 /// The files of the pipeline that this process runs.
 static SOURCE: OnceLock<Source> = OnceLock::new();
@@ -157,13 +156,17 @@ fn obstacle(pod: &Value) -> Option<&str> {
         .find_map(|it| it["reason"].as_str())
 }
 
-/// Returns a line to append to the failure of a command, if the workers of a release have caused it.
-pub(crate) fn advice(failure: &str) -> Option<String> {
-    let source = SOURCE.get().filter(|_| failure.contains(UNKNOWN_COMMAND))?;
-    let upgrade = upgrade(tunnel::kubectl()?, &source.pipeline);
-    Some(format!(
-        "\nAfter a change of a command, an image or resources, run `{upgrade}`."
-    ))
+/// Adds the command that updates the workers of a release, if they have caused the failure.
+pub(crate) fn with_advice(failure: Failure) -> Failure {
+    if failure.reason == Some(Reason::UnknownCommand)
+        && let Some(source) = SOURCE.get()
+        && let Some(kubectl) = tunnel::kubectl()
+    {
+        let upgrade = upgrade(kubectl, &source.pipeline);
+        let text = format!("after a change of a command, an image or resources, run `{upgrade}`");
+        return failure.with_hint(Hint::new(text));
+    }
+    failure
 }
 
 /// Returns the file of the pipeline, or a placeholder.
@@ -180,7 +183,7 @@ pub(super) fn upgrade(kubectl: &Kubectl, pipeline: &Name) -> String {
         .map_or(pipeline.as_str(), String::as_str);
     let set = |field: &str, path: &str| {
         let value = format!("pipelines.{}.{field}={path}", key(entry));
-        format!(" --set-file {}", quoted(&value.replace(',', "\\,")))
+        format!(" --set-file {}", shell_word(&value.replace(',', "\\,")))
     };
     let mut values = set("file", file());
     for (name, path) in SOURCE.get().into_iter().flat_map(|it| &it.scripts) {
@@ -188,17 +191,6 @@ pub(super) fn upgrade(kubectl: &Kubectl, pipeline: &Name) -> String {
     }
     let (options, release) = (kubectl.options("--kube-context"), &kubectl.release.name);
     format!("helm upgrade {release} CHART {options} --reuse-values --wait{values}")
-}
-
-/// Returns a word as a shell needs it.
-pub(crate) fn quoted(word: &str) -> String {
-    match word
-        .chars()
-        .all(|it| it.is_ascii_alphanumeric() || "-_./=".contains(it))
-    {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
 }
 
 fn labels(kubectl: &Kubectl, pipeline: &Name) -> String {

@@ -1,5 +1,6 @@
 //! Tests `--context`, `--all-contexts` and the contexts file.
 
+mod advice;
 mod all;
 mod credentials;
 mod file;

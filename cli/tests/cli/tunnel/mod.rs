@@ -157,7 +157,10 @@ fn a_run_without_workers_names_the_command_that_helps() {
         unready.start("run", run),
     ];
     absent.wait_for("run", &format!("{UPGRADE} starts them"));
-    absent.wait_for("direct", "`quorate pipeline work p.json --stage s`");
+    absent.wait_for(
+        "direct",
+        "`quorate pipeline work p.json --stage s --servers https://127.0.0.1:",
+    );
     unready.wait_for(
         "run",
         "not ready (ErrImagePull); `kubectl -n media describe pods -l ",

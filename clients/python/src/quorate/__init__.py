@@ -7,6 +7,7 @@ from ._election import AsyncElection, Election, Leader
 from ._errors import (
     Cancelled,
     Dead,
+    Hint,
     JobFailed,
     LeadershipLost,
     NotFound,
@@ -47,6 +48,7 @@ __all__ = [
     "Enqueue",
     "FanOut",
     "Guard",
+    "Hint",
     "Hook",
     "InsufficientShards",
     "Job",

@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any, BinaryIO, NamedTuple
 from urllib.parse import quote, urlencode
 
-from ._errors import NotFound, OutcomeUnknown, OverQuota, QuorateError, Rejected, Unavailable
+from ._errors import Hint, NotFound, OutcomeUnknown, OverQuota, QuorateError, Rejected, Unavailable, reason_of
 from ._http import Request, Upload, header_lines
 from ._io import BLOCKING, Io
 from ._json import from_json, to_json
@@ -221,17 +221,35 @@ class Client:
             raise OutcomeUnknown(
                 f"{url} returned status {status} and {text[:200]!r}; check that it is a server of Quorate"
             ) from cause
-        if error.code == "not_found" and f"/v1/{path}".partition("?")[0] in str(error):
+        if reason_of(error, f"/v1/{path}".partition("?")[0]) == "no_such_route":
             advice = f"check the address {self.servers.url(server)}, because the patterns have different ports"
-            raise WrongServer(f"{error}; {advice}", error.code)
+            wrong_server = WrongServer(f"{error}; {advice}", error.code)
+            wrong_server.reason = "no_such_route"
+            raise wrong_server
         raise error
 
 
-def _error_of(problem: Mapping[str, str]) -> QuorateError:
+def _error_of(problem: Mapping[str, Any]) -> QuorateError:
     """Returns the exception for an error document of the API."""
-    outcome, code, detail = problem["outcome"], problem["code"], problem["detail"]
+    error = _class_of(problem["outcome"], problem["code"])(problem["detail"], problem["code"])
+    error.reason = problem.get("reason")
+    error.hints = tuple(_hint_of(hint) for hint in problem.get("hints") or ())
+    return error
+
+
+def _hint_of(hint: Mapping[str, Any]) -> Hint:
+    return Hint(
+        text=hint["text"],
+        command=tuple(hint.get("command", ())),
+        on_cluster=hint.get("on_cluster", False),
+        setting=hint.get("setting"),
+        page=hint.get("page"),
+    )
+
+
+def _class_of(outcome: str, code: str) -> type[QuorateError]:
     if outcome == "rejected":
-        return (NotFound if code == "not_found" else Rejected)(detail, code)
+        return NotFound if code == "not_found" else Rejected
     if outcome == "not_done":
-        return (OverQuota if code in ("over_quota", "storage_full") else Unavailable)(detail, code)
-    return OutcomeUnknown(detail, code)
+        return OverQuota if code in ("over_quota", "storage_full") else Unavailable
+    return OutcomeUnknown

@@ -1,6 +1,7 @@
 """The exceptions of the package. The class of a failed request states whether it may have been executed."""
 
 import math
+from dataclasses import dataclass
 from typing import Literal
 
 from ._time import Duration, seconds
@@ -8,8 +9,26 @@ from ._time import Duration, seconds
 CancelReason = Literal["cancelled", "revoked", "expired", "shutdown", "forked"]
 
 
+@dataclass(frozen=True)
+class Hint:
+    """One piece of the advice in an error. It can name a command, a setting or a page of the manual."""
+
+    text: str
+    command: tuple[str, ...] = ()
+    """The arguments of the program `quorate`."""
+    on_cluster: bool = False
+    """Whether the command must run against the cluster that has reported the error."""
+    setting: str | None = None
+    page: str | None = None
+
+
 class QuorateError(Exception):
     """The base class of all errors. `code` is an error code of the API, such as `too_large`, or a similar name."""
+
+    reason: str | None = None
+    """The cause, if the server has named one that is more precise than the code."""
+    hints: tuple[Hint, ...] = ()
+    """The advice in the message, as data."""
 
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
@@ -42,6 +61,20 @@ class JobFailed(QuorateError):
 
 class LeadershipLost(QuorateError):
     """This process must no longer act as leader."""
+
+
+def reason_of(error: QuorateError, route: str = "") -> str | None:
+    """Returns the cause of an error. This is the only function that reads messages, because servers before 0.1.3 send no reason.
+
+    `route` is the path of the request. The result `no_temporary_queues` is no reason of the API: only such servers lack them.
+    """
+    if error.reason:
+        return error.reason
+    if route and error.code == "not_found" and route in str(error):
+        return "no_such_route"
+    if "temporary_ms" in str(error):
+        return "no_temporary_queues"
+    return None
 
 
 class Cancelled(BaseException):

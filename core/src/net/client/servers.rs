@@ -117,7 +117,7 @@ impl<A: StubFactory + 'static> Servers<A> {
 
     /// Makes the error of a call to server `index` more helpful. If the settings of this client do not fit that server, returns
     /// that problem in place of a retryable error. Otherwise, adds the address of the server if the error depends on the server.
-    pub(super) fn explain(&self, index: usize, mut error: Error) -> Error {
+    pub(super) fn explain(&self, index: usize, error: Error) -> Error {
         let server = self.servers.get(index);
         match server.and_then(|server| server.mismatch.get()) {
             Some(problem) if error.outcome == Kind::Retryable => Error::no_quorum(problem),
@@ -126,10 +126,11 @@ impl<A: StubFactory + 'static> Servers<A> {
             {
                 let name = self.name(index);
                 let address = name.rsplit("://").next().unwrap_or(name);
-                if !error.detail.contains(address) {
-                    error.detail = format!("{name} reports: {}", error.detail);
+                if error.detail.contains(address) {
+                    error
+                } else {
+                    error.reported_by(name)
                 }
-                error
             }
             _ => error,
         }

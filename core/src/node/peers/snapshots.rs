@@ -24,8 +24,7 @@ use tokio_util::task::TaskTracker;
 /// The limit on the time between two slices of a snapshot. The sender verifies its whole file before it sends the first one.
 const SLICE_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Begins the error of a receiver whose disk is full or fails. It pauses before it responds, because the leader then begins again.
-const NOT_STORED: &str = "the snapshot cannot be stored";
+/// The pause of a receiver whose disk is full or fails, before it responds. The leader then begins again.
 const NOT_STORED_PAUSE: Duration = Duration::from_secs(2);
 
 /// A snapshot that must be sent.
@@ -149,7 +148,7 @@ pub(super) async fn receive<M: StateMachine, D: Disk>(
     }
     let reader = &mut link.reader;
     let storing = async {
-        let meta = meta.ok_or("the snapshot has no valid header")?;
+        let meta = meta.ok_or_else(|| "the snapshot has no valid header".to_owned())?;
         let permit = Arc::clone(receiving).acquire_owned().await;
         let permit = permit.map_err(|error| error.to_string())?;
         let memory_bytes = shared.peers.membership().borrow().memory_bytes;
@@ -175,8 +174,9 @@ pub(super) async fn receive<M: StateMachine, D: Disk>(
         Ok(())
     };
     let result = async {
-        let error: Option<String> = storing.await.err();
-        if let Some(error) = error.as_deref().filter(|it| it.starts_with(NOT_STORED)) {
+        let failure: Option<ReceiveError> = storing.await.err();
+        let error = failure.as_ref().map(ToString::to_string);
+        if let Some(ReceiveError::NotStored(_)) = failure {
             tracing::warn!(error, "this node cannot catch up with the leader");
             tokio::time::sleep(NOT_STORED_PAUSE).await;
         }
@@ -195,7 +195,7 @@ async fn store<M: StateMachine, D: Disk>(
     (meta, values_from): (SnapshotMeta, u64),
     memory_bytes: u64,
     mut chunks: impl Stream<Item = Result<SnapshotChunk, String>> + Unpin,
-) -> Result<RestoredState<M>, String> {
+) -> Result<RestoredState<M>, ReceiveError> {
     let (slices, mut received) = mpsc::channel::<Bytes>(1);
     let storing = tasks.spawn_blocking(move || {
         let mut file = files
@@ -219,7 +219,7 @@ async fn store<M: StateMachine, D: Disk>(
         }
         let restored = restore.finish().map_err(not_restored)?;
         file.finish().map_err(not_stored)?;
-        Ok::<_, String>(restored)
+        Ok::<_, ReceiveError>(restored)
     });
     let receiving = async {
         let mut count = 0;
@@ -250,8 +250,24 @@ async fn store<M: StateMachine, D: Disk>(
     restored.map_err(|error| error.to_string())?
 }
 
-fn not_stored(error: impl Display) -> String {
-    format!("{NOT_STORED}: {error}")
+/// Why a snapshot from the leader was not accepted.
+#[derive(Debug, thiserror::Error)]
+enum ReceiveError {
+    /// The disk of this node has failed, so another transfer would fail too.
+    #[error("the snapshot cannot be stored: {0}")]
+    NotStored(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for ReceiveError {
+    fn from(problem: String) -> Self {
+        Self::Other(problem)
+    }
+}
+
+fn not_stored(error: impl Display) -> ReceiveError {
+    ReceiveError::NotStored(error.to_string())
 }
 
 fn not_restored(error: impl Display) -> String {

@@ -8,7 +8,7 @@
 use super::Group;
 use super::entry::{Command, Control, LoggedOp};
 use super::pending::ReplyTarget;
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, Hint};
 use crate::machine::{Origin, StateMachine};
 use crate::types::{ClockReading, LogIndex, NodeId, Term};
 
@@ -47,16 +47,15 @@ impl<M: StateMachine> Group<M> {
             // The entry that activates the level may not be proposed or applied yet.
             return Err(self.no_quorum());
         }
-        let remedy = match self.remedies_for_level(needed) {
-            behind if behind.is_empty() => "run `quorate cluster upgrade`".to_owned(),
-            behind => format!("{behind}; then run `quorate cluster upgrade`"),
+        let before = match self.remedies_for_level(needed) {
+            behind if behind.is_empty() => "run".to_owned(),
+            behind => format!("{behind}; then run"),
         };
-        Err(Error::new(
-            Code::LevelNotActive,
-            format!(
-                "this request needs machine level {needed}, but the cluster is at level {active}: {remedy}"
-            ),
-        ))
+        let problem = format!(
+            "this request needs machine level {needed}, but the cluster is at level {active}"
+        );
+        let hint = Hint::command(&before, ["cluster", "upgrade"], "");
+        Err(Error::new(Code::LevelNotActive, problem).with_hint(hint))
     }
 
     /// Checks that all members support the level that an operator wants to activate. Replaces zero with the newest

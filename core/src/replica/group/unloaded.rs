@@ -3,7 +3,7 @@
 //! A lease whose value the shell cannot read is *withheld*. The response goes out without it, and the leader ends it.
 
 use super::Group;
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, Hint};
 use crate::machine::{LeaderState as _, StateMachine};
 use crate::replica::request::{RequestId, Response};
 use crate::value::{Field, Lack, Piece, Recent, Unreadable, ValueRef, ValueSource};
@@ -144,8 +144,13 @@ impl<M: StateMachine> Unloaded<M> {
                 M::mark_lost(answer, &Vec::from_iter(lacks.iter().map(Option::is_some)))
             }
             _ => Err(Error::no_quorum(
-                "the leader cannot read some of this data, and has no copy from another member yet; retry the request, and run `quorate doctor` if it fails again",
+                "the leader cannot read some of this data, and has no copy from another member yet",
             )
+            .with_hint(Hint::command(
+                "retry the request, and run",
+                ["doctor"],
+                "if it fails again",
+            ))
             .retry_after_ms(RETRY_AFTER_MS)),
         };
         (result.map(|()| self.response), withheld)

@@ -28,9 +28,10 @@ use super::members::Members;
 use super::output::{Output, Status};
 use super::request::{Request, Response};
 use crate::error::Error;
+use crate::legacy::{COPIED_STORE, REJECTED_ROWS};
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
-use crate::standalone::{COPIED_STORE, DECLARE_STORE};
+use crate::standalone::DECLARE_STORE;
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use inbox::Inbox;
 use owner::Ownership;
@@ -393,7 +394,7 @@ impl<M: StateMachine> StoreReplica<M> {
     fn problems(&self) -> String {
         let rows = self.head.rejected_rows;
         let rejected = (rows > 0).then(|| {
-            format!("rejected rows of enqueue() in the database: {rows}; its view `rejected` has the reasons")
+            format!("{REJECTED_ROWS} of enqueue() in the database: {rows}; its view `rejected` has the reasons")
         });
         let copied = self.head.is_copy.then(copy_warning);
         Vec::from_iter(copied.into_iter().chain(rejected)).join("; ")

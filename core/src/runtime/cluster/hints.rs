@@ -1,11 +1,12 @@
 //! The rules for the disks and the memory of a cluster.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+use crate::legacy::{self, COPIED_STORE};
 use crate::runtime::dashboard::Number as _;
 use crate::runtime::monitor::{
     Hint, History, MINUTE_MS, MINUTES, Sample, Series, SeriesKey, last, median,
 };
-use crate::standalone::{COPIED_STORE, DECLARE_STORE};
+use crate::standalone::DECLARE_STORE;
 use quorate_proto::cluster as pb;
 
 pub(super) const KINDS: &[&str] = &[
@@ -109,7 +110,7 @@ fn store_problems(cluster: &pb::GetResponse) -> Option<&str> {
 }
 
 fn copied_store(cluster: &pb::GetResponse) -> Option<Hint> {
-    let is_copy = store_problems(cluster)?.starts_with(COPIED_STORE);
+    let is_copy = legacy::is_copied_store(store_problems(cluster)?);
     is_copy.then(|| Hint {
         kind: "copied_store",
         problem: "may be a copy of another queue".to_owned(),
@@ -120,8 +121,7 @@ fn copied_store(cluster: &pb::GetResponse) -> Option<Hint> {
 }
 
 fn rejected_rows(cluster: &pb::GetResponse) -> Option<Hint> {
-    let problems = store_problems(cluster)?;
-    let rows = &problems[problems.find("rejected rows")?..];
+    let rows = legacy::rejected_rows(store_problems(cluster)?)?;
     Some(Hint {
         kind: "rejected_rows",
         problem: "has rejected jobs from SQL".to_owned(),

@@ -1,7 +1,7 @@
 //! Error responses: `application/problem+json` (RFC 9457) for REST and a status for gRPC.
 
 pub use crate::error::Problem;
-use crate::error::{Code, Error, Hint, ProblemBody};
+use crate::error::{Code, Error, Hint, ProblemBody, Reason};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -124,11 +124,13 @@ pub async fn no_such_route(method: Method, uri: Uri, headers: HeaderMap) -> Resp
         let detail = format!(
             "this server has no method {path}; check its address, because each pattern has its own port"
         );
-        return reject(true, Error::new(Code::Unimplemented, detail));
+        let error = Error::new(Code::Unimplemented, detail).with_reason(Reason::NoSuchRoute);
+        return reject(true, error);
     }
     Error::not_found(format!(
         "there is no {method} {path}; GET /openapi.json of the API lists all requests"
     ))
+    .with_reason(Reason::NoSuchRoute)
     .into_response()
 }
 

@@ -2,7 +2,7 @@
 //! leaves out, so that no credential reaches a cluster for which it is not meant. Only flags add to it.
 
 use super::contexts_file::{ContextsFile, Entry, SETTINGS, VARIABLE};
-use super::load::{Given, with_environment};
+use super::load::{Given, collect, with_environment};
 use super::{FlagValues, Origin, Pattern, Settings};
 use crate::buckets::{self, ContextBucket};
 use crate::output::Destination;
@@ -51,21 +51,25 @@ impl Settings {
         self.entry.as_ref()?.bucket.as_ref()
     }
 
-    /// Replaces each variable in a message that has no effect on a context with the key that has.
+    /// Returns the name of the context that these flags and the environment select, without reading the contexts file.
     #[doc(hidden)]
-    pub fn in_terms_of_context(message: &str) -> String {
-        let is_separator = |it: char| !it.is_ascii_uppercase() && !"_`".contains(it);
-        let words = message.split_inclusive(is_separator).map(|part| {
-            let word = part.trim_end_matches(is_separator);
-            let key = word.trim_matches('`').strip_prefix("QUORATE_");
-            match key.map(str::to_lowercase) {
-                Some(key) if SETTINGS.iter().any(|(name, _)| *name == key) => {
-                    part.replace(word, &format!("the context's `{key}`"))
-                }
-                _ => part.to_owned(),
+    pub fn selected_context(flags: &FlagValues) -> Option<String> {
+        let name = with_environment(|variables| {
+            let mut problems = Vec::new();
+            let given = collect(flags, variables, &mut problems);
+            if !problems.is_empty() {
+                return Err(problems);
             }
+            selected(&given).map_err(|problem| vec![problem])
         });
-        words.collect()
+        name.ok()?
+    }
+
+    /// Returns the words by which advice names a setting if a context is selected, unless its variable still has an effect.
+    #[doc(hidden)]
+    pub fn name_in_context(setting: &str) -> Option<String> {
+        let is_replaced = SETTINGS.iter().any(|(name, _)| *name == setting);
+        is_replaced.then(|| format!("the context's `{setting}`"))
     }
 }
 

@@ -5,6 +5,7 @@ use super::values::Value;
 use super::{FlagValues, Pattern, Settings, context, contexts_file};
 use crate::encoding::BYTE_ORDER_MARK;
 use crate::files;
+use crate::legacy;
 use crate::runtime::exit::Failure;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -96,7 +97,7 @@ impl Settings {
         let adapts = entry.is_some() && problems.is_empty();
         let mut settings = Self::checked(pattern, given, problems).map_err(|mut problems| {
             for problem in problems.iter_mut().filter(|_| adapts) {
-                *problem = Self::in_terms_of_context(problem);
+                *problem = legacy::with_settings(problem, Self::name_in_context);
             }
             problems
         })?;
@@ -171,7 +172,11 @@ pub(super) fn with_environment<T>(
 }
 
 /// Returns the values of the configuration file, the variables and the flags.
-fn collect(flags: &FlagValues, variables: &[(&str, &str)], problems: &mut Vec<String>) -> Given {
+pub(super) fn collect(
+    flags: &FlagValues,
+    variables: &[(&str, &str)],
+    problems: &mut Vec<String>,
+) -> Given {
     let mut overrides = Given::new();
     for (name, value) in variables {
         match DEFINITIONS.iter().find(|row| row.env == *name) {

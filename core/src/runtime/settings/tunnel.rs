@@ -63,6 +63,21 @@ impl Settings {
         Release::parse(self.servers.0.first()?)
     }
 
+    /// Whether these settings lead through a tunnel.
+    #[doc(hidden)]
+    pub fn has_tunnel(&self) -> bool {
+        self.tunnel.is_some()
+    }
+
+    /// Returns one of `servers` as messages name it. The address of a tunnel is useless to a reader, so its release replaces it.
+    #[doc(hidden)]
+    pub fn server_name(&self, server: &str) -> String {
+        match &self.tunnel {
+            Some(tunnel) if tunnel.url == server => tunnel.release.to_string(),
+            _ => server.to_owned(),
+        }
+    }
+
     /// Makes all clients with these settings connect through a tunnel.
     #[doc(hidden)]
     pub fn use_tunnel(&mut self, tunnel: Tunnel) {

@@ -9,6 +9,7 @@ use super::leaf::FilmLeaf;
 use super::message::{DURATION_MAX_MS, Header, Part, Parts, Plan, Query, Request, Span};
 use super::timeline::{Calls, Missing, Timeline};
 use anyhow::{Context as _, Result, anyhow, ensure};
+use quorate_core::legacy::leaf_message;
 use quorate_scatter_gather::definition::LeafKind;
 use quorate_scatter_gather::{
     Answer, Builder, Code, Error, HedgeSpec, Leaf, MergeSpec, PolicySpec, Scatter,
@@ -75,15 +76,21 @@ pub(super) async fn inspect(film: &str, leaves: Leaves, options: &Options) -> Re
                 calls.retries = answer.report.calls.retries;
                 for (number, shard) in open.iter().zip(answer.shards()) {
                     if shard.outcome == "failed" {
-                        reasons
-                            .extend(shard.detail.map(|detail| (ranges[*number], cause(&detail))));
+                        reasons.extend(
+                            shard
+                                .detail
+                                .map(|detail| (ranges[*number], leaf_message(&detail).to_owned())),
+                        );
                     }
                 }
             }
             // A request fails only if it has no range at all.
             Err(error) if error.code == Code::DeadlineExceeded => {}
             Err(error) => {
-                reasons.extend(open.iter().map(|n| (ranges[*n], cause(&error.to_string()))));
+                reasons.extend(
+                    open.iter()
+                        .map(|n| (ranges[*n], leaf_message(&error.to_string()).to_owned())),
+                );
             }
         }
     }
@@ -112,8 +119,12 @@ impl Root<'_> {
         let builder = self.each_leaf().policy(PolicySpec::first(1)).merge(first);
         let scatter = builder.build().context("check --leaf")?;
         let answer = self.ask(&scatter, Query::Header).await;
-        let answer = answer
-            .map_err(|error| anyhow!("no leaf opened the film: {}", cause(&error.to_string())));
+        let answer = answer.map_err(|error| {
+            anyhow!(
+                "no leaf opened the film: {}",
+                leaf_message(&error.to_string())
+            )
+        });
         let header: Header = answer?.json()?;
         let is_valid = (1..=DURATION_MAX_MS).contains(&header.duration_ms);
         ensure!(is_valid, "a leaf returned an invalid duration");
@@ -190,19 +201,6 @@ impl Root<'_> {
     fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
-}
-
-/// Returns the first message of a leaf within the description of a failed request or shard, or else the whole description.
-fn cause(text: &str) -> String {
-    let Some((_, rest)) = text.split_once("the leaf failed: ") else {
-        return text.to_owned();
-    };
-    // The description of a request has each message in parentheses.
-    let end = ["), shard ", "). "]
-        .iter()
-        .filter_map(|it| rest.find(it))
-        .min();
-    rest[..end.unwrap_or(rest.len())].to_owned()
 }
 
 fn concat() -> Result<MergeSpec, Error> {

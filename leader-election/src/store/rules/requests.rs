@@ -11,7 +11,7 @@ use crate::machine::{
     Answer, Campaign, Command, Done, ElectionView, Phase, Query, Renewal, Renewed, Reply,
 };
 use crate::service::Executed;
-use quorate_core::error::{Code, Error};
+use quorate_core::error::{Code, Error, Reason};
 use quorate_core::lease::record::{Claim, Revocation};
 use quorate_core::machine::OpKey;
 use quorate_core::types::{FencingToken, MonoInstant, Name, Principal};
@@ -256,17 +256,24 @@ impl Elections {
         if self.now.mono < waiter.deadline {
             return Ok(None);
         }
-        let detail = match &contender.failure {
-            Some((_, error)) => error.detail.clone(),
-            None => format!("{} in time for the election {election}", super::SILENT),
+        let (detail, reason) = match &contender.failure {
+            Some((_, error)) => (error.detail.clone(), error.reason()),
+            None => (
+                format!("{} in time for the election {election}", super::SILENT),
+                Some(Reason::StoreSilent),
+            ),
+        };
+        let failure = |code| match reason {
+            Some(reason) => Error::new(code, &detail).with_reason(reason),
+            None => Error::new(code, &detail),
         };
         match &waiter.stage {
             // The candidate exists, and is elected when the store allows it.
             Stage::Settling(_, executed) if matches!(executed.reply, Reply::Campaigned(_)) => {
                 Ok(Some(Response::Executed(executed.clone())))
             }
-            Stage::Settling(..) => Err(Error::new(Code::OutcomeUnknown, detail)),
-            Stage::Reading(..) | Stage::Renewing(_) => Err(Error::no_quorum(detail)),
+            Stage::Settling(..) => Err(failure(Code::OutcomeUnknown)),
+            Stage::Reading(..) | Stage::Renewing(_) => Err(failure(Code::NoQuorum)),
         }
     }
 

@@ -36,14 +36,19 @@ impl BackupBucket {
 
 /// Converts an error, whose text must not send the user to the settings of the blob store.
 fn converted(error: BlobError) -> Error {
-    let detail = error.to_string().replace("the blob store", "the bucket");
     match error {
         BlobError::Request(error) => error,
         BlobError::Missing { uri, store } => Error::invalid(format!(
             "{store}/{uri} does not exist; name another object, or end the URL of a folder with a slash"
         )),
-        BlobError::Unavailable { .. } => Error::new(Code::DeadlineExceeded, detail),
-        _ => Error::invalid(detail.replace("QUORATE_BLOBS", "its URL")),
+        BlobError::Unavailable { store, reason } => Error::new(
+            Code::DeadlineExceeded,
+            format!("the bucket {store} is unavailable: {reason}"),
+        ),
+        BlobError::Rejected { store, reason } => {
+            Error::invalid(format!("the bucket {store} cannot be used: {reason}"))
+        }
+        error => Error::invalid(error.to_string()),
     }
 }
 

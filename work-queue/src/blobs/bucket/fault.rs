@@ -99,8 +99,8 @@ impl Fault {
 
     pub(super) fn of_code(status: u16, code: &str) -> Self {
         let remedy = match (status, code) {
-            (_, "NoSuchBucket") => "create the bucket, or correct QUORATE_BLOBS",
-            (_, "ContainerNotFound") => "create the container, or correct QUORATE_BLOBS",
+            (_, "NoSuchBucket") => "create the bucket, or correct its URL",
+            (_, "ContainerNotFound") => "create the container, or correct its URL",
             (_, "RequestTimeTooSkewed") => "correct the clock of this host",
             _ if status == 507 || code.ends_with("QuotaExceeded") => "free space in the bucket",
             _ if matches!(status, 401 | 403) || UNAUTHENTICATED.contains(&code) => {

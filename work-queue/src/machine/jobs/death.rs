@@ -1,9 +1,9 @@
 //! The reason why a job is dead or has failed. The text is generated when it is queried and never stored, so versions may word it
 //! differently.
 
-use crate::machine::state::damage::NOT_DELIVERED;
 use crate::machine::state::rows::Job;
 use crate::machine::types::{AttemptOutcome, DependencyId, Origin, State};
+use quorate_core::legacy::is_not_delivered;
 use quorate_core::text::count;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Death {
             Self::Deadline => return "it had not begun by its deadline".to_owned(),
             Self::Dependency(id) => return format!("its dependency {id} is dead or cancelled"),
             Self::Permanent if error.is_empty() => return "no attempt can succeed".to_owned(),
-            Self::Permanent if error.starts_with(NOT_DELIVERED) => return error.to_owned(),
+            Self::Permanent if is_not_delivered(error) => return error.to_owned(),
             Self::Permanent => {
                 return format!("no attempt can succeed; its worker reported: {error}");
             }

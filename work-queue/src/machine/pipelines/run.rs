@@ -12,7 +12,8 @@ use crate::machine::state::index::adjust;
 use crate::machine::state::rows::{Job, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine, Sweep};
 use crate::machine::types::{Item, JobId, NewRun, Reply, RunId, Stage, limits};
-use quorate_core::error::Error;
+use quorate_core::error::{Error, Hint, Reason};
+use quorate_core::legacy::UNKNOWN_COMMAND;
 use quorate_core::types::{LogTime, Name, Slot};
 use std::sync::Arc;
 
@@ -210,11 +211,16 @@ impl QueueStateMachine {
             }
         }
         if let Some(worker) = unable {
-            bail!(
-                InvalidArgument,
-                "stage {}: its workers, such as {worker}, do not know its command; restart them with the current file of the pipeline, and retry when they are running",
+            let problem = format!(
+                "stage {}: its workers, such as {worker}, {UNKNOWN_COMMAND}",
                 stage.name
             );
+            let hint = Hint::new(
+                "restart them with the current file of the pipeline, and retry when they are running",
+            );
+            return Err(Error::invalid(problem)
+                .with_reason(Reason::UnknownCommand)
+                .with_hint(hint));
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use crate::machine::types::{
     AttemptOutcome, BatchState, DependencyId, JobId, Resources, Rule, State, Waiting, WorkerState,
 };
 use crate::machine::workers::isolation::Load;
+use quorate_core::legacy::{IS_QUARANTINED, NO_PROVIDER};
 use quorate_core::pressure::Shortage;
 use quorate_core::text::count;
 use quorate_core::types::LogTime;
@@ -28,13 +29,6 @@ const SAMPLES_MAX: usize = 3;
 
 /// Maximum number of running jobs that are searched for the oldest attempt of a queue.
 const RUNNING_MAX: usize = 100;
-
-/// The beginning of the reason for jobs whose requirements no worker meets.
-pub(crate) const NO_PROVIDER: &str = "no worker provides";
-
-/// The words in the reason for jobs whose workers are all quarantined. They distinguish it from the other reasons with
-/// `Rule::Quarantine`, which are about one worker that is on probation or suspect.
-pub(crate) const IS_QUARANTINED: &str = "is quarantined";
 
 /// Formats the time between two instants. It is rounded down to whole seconds unless it is less than a second.
 fn between(from: LogTime, to: LogTime) -> String {

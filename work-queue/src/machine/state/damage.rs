@@ -6,12 +6,10 @@ use crate::machine::types::{
     Answer, Command, Failure, JobView, Lease, LeaseId, Reply, Settle, Settlement,
 };
 use quorate_core::error::{Code, Error};
+use quorate_core::legacy::{NOT_DELIVERED, is_not_delivered};
 use quorate_core::value::{Lack, Ranges, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-
-/// Begins the error of each attempt whose lease was withdrawn. Later leaders recognize these attempts by it, so it never changes.
-pub(in crate::machine) const NOT_DELIVERED: &str = "not delivered to the worker: ";
 
 /// The delay after a withheld lease is this time multiplied by the square of the attempt, up to the maximum. A job thus reaches its
 /// limit of releases only after five weeks.
@@ -93,7 +91,7 @@ impl Copies {
                 .get(&lease.job)
                 .and_then(|job| job.attempt(lease.id));
             let failure = attempt.and_then(|it| it.failure.as_ref());
-            failure.is_none_or(|it| !it.error.starts_with(NOT_DELIVERED))
+            failure.is_none_or(|it| !is_not_delivered(&it.error))
         });
     }
 

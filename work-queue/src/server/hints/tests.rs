@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::machine::{
-    Counts, JobId, LeaseId, NO_PROVIDER, Rule, Settings, Waiting, WorkerJob, WorkerQueue,
-    WorkerState,
+    Counts, JobId, LeaseId, Rule, Settings, Waiting, WorkerJob, WorkerQueue, WorkerState,
 };
+use quorate_core::legacy::NO_PROVIDER;
 use quorate_core::runtime::monitor::SERIES_MAX;
 use quorate_core::runtime::monitor::recording::{self, Row};
 use quorate_core::types::LogTime;

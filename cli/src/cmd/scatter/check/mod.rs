@@ -96,8 +96,7 @@ impl Check {
                 Ok((ours, theirs)) => report.add(request, &ours, &theirs, &self.ignore),
                 Err(failure) => {
                     report.print(output)?;
-                    let message = format!("line {}: {failure}", request.line);
-                    return Err(Failure::new(failure.exit, message));
+                    return Err(failure.within(format!("line {}", request.line)));
                 }
             }
         }

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from .._client import Client, WrongServer, log
-from .._errors import QuorateError, Rejected
+from .._client import Client, log
+from .._errors import QuorateError, Rejected, reason_of
 from .._names import NAME_BYTES_MAX
 from ._messages import send
 from ._options import Settings
@@ -71,7 +71,7 @@ def explained(settings: Settings) -> Iterator[None]:
             )
         elif error.code == "level_not_active":
             need = "machine level 3; run `quorate cluster upgrade`"
-        elif isinstance(error, WrongServer) or error.code == "unimplemented" or "temporary_ms" in str(error):
+        elif error.code == "unimplemented" or reason_of(error) in ("no_such_route", "no_temporary_queues"):
             need = "Quorate 0.1.2; update the servers, and run `quorate cluster upgrade`"
         else:
             raise

@@ -121,9 +121,7 @@ fn configured_role(get: Variables<'_>) -> Result<Option<Role>, String> {
 
 fn instance_role(get: Variables<'_>) -> Result<Role, String> {
     if get("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-        return Err(format!(
-            "there are no credentials for the blob store; {REMEDY}"
-        ));
+        return Err(format!("there are no credentials for the bucket; {REMEDY}"));
     }
     Ok((INSTANCE, Vec::new()))
 }
