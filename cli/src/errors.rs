@@ -5,6 +5,7 @@
 use quorate_core::error::{Code, Error, Hint, Kind, Reason};
 pub(crate) use quorate_core::runtime::Exit;
 use quorate_core::{legacy, runtime};
+use quorate_runner::ErrorKind;
 use quorate_work_queue::BlobError;
 use std::fmt;
 use std::path::Path;
@@ -146,6 +147,23 @@ fn general_hint(code: Code) -> Option<Hint> {
 impl From<runtime::Failure> for Failure {
     fn from(failure: runtime::Failure) -> Self {
         Self::new(failure.exit, failure.message)
+    }
+}
+
+impl From<quorate_runner::Error> for Failure {
+    fn from(error: quorate_runner::Error) -> Self {
+        if let Some(error) = error.queue_error() {
+            return error.clone().into();
+        }
+        let exit = match error.kind() {
+            ErrorKind::Usage => Exit::Usage,
+            ErrorKind::Config => Exit::Config,
+            ErrorKind::Temporary => Exit::Temporary,
+            _ => Exit::Refused,
+        };
+        let mut failure = Self::new(exit, error.message());
+        failure.reason = error.reason();
+        error.hints().iter().cloned().fold(failure, Self::with_hint)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The command line of Quorate. This library has no stable interface.
 //!
-//! `cmd` has one file per command. `output`, `errors` and `advice` define what a command prints and how the process exits. `submit` reads
-//! the input of `quorate submit` and turns it into jobs, and `source` does the same with the items of an application.
+//! `cmd` has one file per command. `output`, `errors` and `advice` define what a command prints and how the process exits. `source`
+//! turns the items of an application into jobs.
 
 mod adapter;
 mod advice;
@@ -12,7 +12,6 @@ mod confirm;
 mod connect;
 mod contexts;
 mod doctor;
-mod download;
 mod errors;
 mod help;
 mod local;
@@ -26,7 +25,6 @@ mod reference;
 mod rest;
 mod runtime;
 mod source;
-mod submit;
 mod table;
 mod tunnel;
 mod view;
@@ -47,9 +45,9 @@ static COMMANDS: LazyLock<clap::Command> = LazyLock::new(args::Cli::command);
 #[doc(hidden)]
 pub mod parsers {
     pub use crate::adapter::convert::{config, lines, page, statsd};
-    pub use crate::submit::pattern::PathFilter;
-    pub use crate::submit::source::{File, Item};
-    pub use crate::submit::template::Template;
+    pub use quorate_runner::inputs::pattern::PathFilter;
+    pub use quorate_runner::inputs::source::{File, Item};
+    pub use quorate_runner::inputs::template::Template;
 }
 
 /// Runs the command in the arguments of this process.

@@ -5,11 +5,11 @@ use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::progress::watch_batch;
-use crate::submit::job_of;
 use crate::view::Page;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::ClientFlags;
+use quorate_runner::inputs::job_of;
 use quorate_work_queue::machine::{BatchId, OnDead, limits};
 use quorate_work_queue::{Batch as Handle, Queue};
 

@@ -2,7 +2,6 @@
 
 use crate::advice::Adviser;
 use crate::connect::Connection;
-use crate::download;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::pipeline::copy::write_missing;
@@ -10,6 +9,7 @@ use crate::table::Table;
 use bytes::Bytes;
 use clap::Args;
 use quorate_core::text::count;
+use quorate_runner::results::download;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{BatchId, Blob, JobId, State};
 use serde::Serialize;

@@ -3,7 +3,6 @@
 use super::work::WorkerOptions;
 use crate::confirm::{cluster_name, confirm};
 use crate::connect::{Connection, Target};
-use crate::download::warn;
 use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::output::Output;
@@ -13,11 +12,13 @@ use crate::pipeline::results::Results;
 use crate::pipeline::resume::Resume;
 use crate::pipeline::start::Start;
 use crate::pipeline::watch::{Mode, WatchOptions};
-use crate::pipeline::{graph, image_env, stale, workers};
+use crate::pipeline::{graph, image_env, workers};
 use crate::runtime::block_on;
 use crate::view::{List, Page, RunReport, nodes};
 use clap::{Args, Subcommand};
 use quorate_runner::agent::{self, Images, JobExecutor, OwnImage};
+use quorate_runner::results::download::warn;
+use quorate_runner::run::stale;
 use quorate_work_queue::{Error, Name, Run, RunId, Stage};
 use std::path::{Path, PathBuf};
 

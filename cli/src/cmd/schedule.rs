@@ -4,12 +4,12 @@ use crate::connect;
 use crate::errors::Outcome;
 use crate::output::Output;
 use crate::parse;
-use crate::submit::job_of;
 use crate::view::List;
 use clap::{Args, Subcommand};
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::types::Name;
+use quorate_runner::inputs::job_of;
 use quorate_work_queue::{JobRules, Missed, NewJob, Overlap, Schedule};
 use std::sync::Arc;
 

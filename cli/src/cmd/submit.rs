@@ -9,10 +9,6 @@ use crate::output::{Document, Output, Render};
 use crate::parse;
 use crate::progress::watch_batch;
 use crate::runtime::block_on;
-use crate::submit::chunks::{ChunkLimits, Chunks};
-use crate::submit::files::upload_files;
-use crate::submit::template::Text;
-use crate::submit::{Jobs, Source, Template};
 use crate::table::Table;
 use clap::Args;
 use quorate_core::clock;
@@ -22,6 +18,10 @@ use quorate_core::retry::lacks_room;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::text;
 use quorate_core::types::{LogTime, Name};
+use quorate_runner::inputs::chunks::{ChunkLimits, Chunks};
+use quorate_runner::inputs::template::Text;
+use quorate_runner::inputs::upload::upload_files;
+use quorate_runner::inputs::{Jobs, Source, Template};
 use quorate_work_queue::Blobs;
 use quorate_work_queue::machine::{
     Dedupe, DedupeUntil, Dependency, DependencyId, JobRules, NewJob, OnDeadDependency,

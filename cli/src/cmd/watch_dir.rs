@@ -5,16 +5,16 @@ use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::parse;
 use crate::pipeline::definition::Definition;
-use crate::pipeline::input::ItemOptions;
+use crate::pipeline::items::ItemOptions;
 use crate::pipeline::watcher::Watcher;
 use crate::runtime::{Readiness, until_signal};
-use crate::submit::files::require_store;
-use crate::submit::pattern::PathFilter;
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::retry::Backoff;
 use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{Settings, Shutdown, telemetry};
+use quorate_runner::inputs::pattern::PathFilter;
+use quorate_runner::inputs::upload::require_store;
 use quorate_work_queue::{Blobs, Kind, Queue};
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ async fn wait_for_store(queue: &Queue, settings: &Settings) -> Outcome<Blobs> {
     let (config, mut backoff) = (settings.cluster()?, Backoff::default());
     loop {
         let error = match connect::served_blobs(queue, &config).await {
-            Ok(store) => return require_store(store),
+            Ok(store) => return Ok(require_store(store)?),
             Err(error) => error,
         };
         if error.outcome == Kind::Rejected {

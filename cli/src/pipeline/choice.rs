@@ -4,11 +4,11 @@
 //! little, because the cache has the finished work. Only `--resume` and `--key` keep a run whose work may be outdated.
 
 use super::definition::Definition;
-use super::keys::{FROM, is_work_key, resumed_key, work_of};
-use super::lost::has_lost_files;
 use super::resume::{Resume, local_flag, refuse_beside_unfinished, runs_of, say};
 use super::watch::is_stuck;
 use crate::errors::{Failure, Outcome};
+use quorate_runner::run::keys::{FROM, is_work_key, resumed_key, work_of};
+use quorate_runner::run::lost::has_lost_files;
 use quorate_work_queue::{
     Blobs, Code, Error, Name, NewRun, PipelineSpec, PipelineView, Queue, Run, RunState, RunView,
 };

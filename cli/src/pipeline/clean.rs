@@ -2,12 +2,12 @@
 
 use super::definition::Definition;
 use crate::connect::{Connection, Target};
-use crate::download::warn;
 use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::output::Output;
 use crate::view::Cleaned;
 use clap::Args;
+use quorate_runner::results::download::warn;
 use quorate_work_queue::{BlobUsage, Code, Error};
 
 #[derive(Debug, Args)]

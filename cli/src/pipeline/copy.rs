@@ -1,18 +1,17 @@
 //! Copies the results of a run to a directory. In edition 1, all names are checked before the first file is written, and no file is
-//! replaced. [`super::directory`] has the rules of edition 2.
+//! replaced. `directory` has the rules of edition 2.
 
-use super::copy_warnings;
-use super::directory::{Directory, RunResults};
-use super::origin::common_dir;
 use crate::connect::Connection;
-use crate::download::{self, Content};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use clap::Args;
 use futures::TryStreamExt as _;
 use quorate_core::text::count;
-use quorate_runner::agent::output_paths;
-use quorate_runner::agent::stamp::sha256;
+use quorate_runner::hashes::stamp::sha256;
+use quorate_runner::inputs::origin::common_dir;
+use quorate_runner::results::directory::{Directory, RunResults};
+use quorate_runner::results::download::{self, Content, payload_name, payload_of};
+use quorate_runner::results::warnings as copy_warnings;
 use quorate_work_queue::{Blob, Blobs, Item, ItemView, Name, Run};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +60,7 @@ impl CopyOptions {
         download::check_dir(dir)?;
         self.root.get_or_init(|| root.map(Path::to_owned));
         match is_edition_2 {
-            true => self.directory(dir, pipeline, Some(inputs)).check(),
+            true => Ok(self.directory(dir, pipeline, Some(inputs)).check()?),
             false => Ok(()),
         }
     }
@@ -85,7 +84,7 @@ impl CopyOptions {
             return Box::pin(self.copy(dir, &results, output)).await;
         }
         let directory = self.directory(dir, &results.view.pipeline, inputs);
-        Box::pin(directory.update(&results)).await
+        Ok(Box::pin(directory.update(&results)).await?)
     }
 
     fn check_edition(&self, is_edition_2: bool) -> Outcome {
@@ -183,14 +182,7 @@ pub(crate) async fn write_missing(
     files
         .iter()
         .try_for_each(|(path, _)| check_free(dir, path))?;
-    download::write(dir, &files, store).await
-}
-
-pub(super) fn payload_name(item: &Item) -> &'static str {
-    match item.payload_is_json {
-        true => "result.json",
-        false => "result",
-    }
+    Ok(download::write(dir, &files, store).await?)
 }
 
 /// Returns the directory of the input of an item, relative to the common directory of the run's inputs. If the item does not name
@@ -210,22 +202,6 @@ fn dir_of<'a>(item: &'a Item, common: &Path) -> Outcome<&'a Path> {
             "the input {input} is not below the common directory of the inputs; omit --keep-paths"
         ))
     })
-}
-
-/// Returns the name and the content of the file for a payload, for `--keep-paths`. Many payloads share a directory, so each is named
-/// after the first file or directory of its item, or else after its input.
-pub(super) fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
-    let file = output_paths(files.get(..1).unwrap_or_default(), None).pop();
-    let file = file.as_deref().and_then(|path| path.split('/').next());
-    let payload = serde_json::from_slice::<Value>(&item.payload).ok();
-    // This is the payload of a file in `items/`, which only repeats its name.
-    if file.is_some() && payload == Some(json!({"name": file})) {
-        return (String::new(), &[]);
-    }
-    let input = item.label(Item::INPUT).and_then(|it| it.rsplit('/').next());
-    let name = file.or(input);
-    let name = name.map_or_else(|| suffix.to_owned(), |name| format!("{name}.{suffix}"));
-    (name, &item.payload)
 }
 
 /// Fails if two files have the same path, or if one has the path of a directory of another.
@@ -254,7 +230,7 @@ fn check_free(dir: &Path, path: &Path) -> Outcome {
     for part in path.ancestors().filter(|it| !it.as_os_str().is_empty()) {
         let found = dir.join(part).symlink_metadata();
         if found.is_ok_and(|found| part == path || !found.is_dir()) {
-            return Err(download::exists(&dir.join(part)));
+            return Err(download::exists(&dir.join(part)).into());
         }
     }
     Ok(())

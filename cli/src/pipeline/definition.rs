@@ -1,10 +1,10 @@
 //! Reads the file of a pipeline, and stores it in the cluster.
 
-use super::declared;
-use super::memo::Memo;
 use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use quorate_core::files;
+use quorate_runner::definition::declared;
+use quorate_runner::hashes::cache::Memo;
 use quorate_work_queue::machine::CacheKey;
 use quorate_work_queue::{Blobs, Code, Error, Name, PipelineSpec, PipelineView, Queue};
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ impl Definition {
     /// Hashes the declared files. This must precede [`Self::apply`].
     pub(super) async fn hash_files(&mut self, memo: &mut Memo) -> Outcome {
         match &mut self.spec {
-            Some(spec) => declared::hash(spec, &self.dir, memo).await,
+            Some(spec) => Ok(declared::hash(spec, &self.dir, memo).await?),
             None => Ok(()),
         }
     }

@@ -1,13 +1,13 @@
 //! Chooses the run that a command continues in edition 1, and moves a run of any edition to corrected commands.
 
 use super::definition::Definition;
-use super::keys::{Env, RunKey, is_work_key, resumed_key, scripts};
 use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::text::count;
 use quorate_runner::agent::pinned_digest;
+use quorate_runner::run::keys::{Env, RunKey, is_work_key, resumed_key, scripts};
 use quorate_work_queue::{
     Code, Name, NewRun, PipelineSpec, PipelineView, Queue, Run, RunState, RunView, Stage,
 };

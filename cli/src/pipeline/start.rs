@@ -2,27 +2,29 @@
 //! same run.
 
 use super::choice::Wanted;
-use super::content::Content;
 use super::copy::CopyOptions;
 use super::definition::Definition;
-use super::feed::Feeder;
 use super::forecast::Report;
-use super::input::{self, ItemOptions, Items};
-use super::keys::{script_stamps, work_key};
-use super::lost::until_lost;
-use super::memo::Memo;
+use super::items::ItemOptions;
 use super::resume::{self, Resume};
-use super::stale;
 use super::watch::{Mode, WatchOptions, release};
 use super::workers::{LocalOptions, Workers};
 use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
-use crate::submit::files::require_store;
-use crate::submit::{Item as Input, Source};
 use crate::{local, parse};
 use clap::{ArgGroup, Args};
+use futures::TryFutureExt as _;
 use quorate_runner::agent::Forecast;
+use quorate_runner::hashes::cache::Memo;
+use quorate_runner::inputs::content::Content;
+use quorate_runner::inputs::items::{self as input, Items};
+use quorate_runner::inputs::upload::require_store;
+use quorate_runner::inputs::{Item as Input, Source};
+use quorate_runner::run::feed::Feeder;
+use quorate_runner::run::keys::{script_stamps, work_key};
+use quorate_runner::run::lost::until_lost;
+use quorate_runner::run::stale;
 use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -177,7 +179,7 @@ impl Checked<'_> {
             run: &run,
             view: &view,
         };
-        let feeding = Box::pin(feeder.inputs(inputs, items));
+        let feeding = Box::pin(feeder.inputs(inputs, items).err_into());
         self.follow(&to, (&run, &view), feeding, None, async {})
             .await
     }
@@ -239,7 +241,7 @@ impl Checked<'_> {
             run: &run,
             view: &view,
         };
-        let feeding = Box::pin(feeder.content(content, memo));
+        let feeding = Box::pin(feeder.content(content, memo).err_into());
         let review = Box::pin(async {
             if let Ok(view) = run.view().await {
                 let now = script_stamps(&stored.spec, &definition.dir, &env);
@@ -354,7 +356,7 @@ impl Checked<'_> {
             };
             let ((), held) = tokio::select! {
                 ended = futures::future::try_join(feeding, watching) => ended?,
-                failure = Box::pin(until_lost(&to.queue, store, run)) => return Err(failure),
+                failure = Box::pin(until_lost(&to.queue, store, run)) => return Err(failure.into()),
             };
             let delivered = match held.is_none() || paths.is_some() {
                 true => deliver().await.map(drop),

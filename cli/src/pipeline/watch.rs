@@ -3,7 +3,6 @@
 mod lack;
 pub(crate) mod release;
 
-use super::origin::input_of;
 use crate::advice::Adviser;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
@@ -14,6 +13,7 @@ use lack::Reports;
 use quorate_core::error::Hint;
 use quorate_core::legacy::{Lack, lack_in};
 use quorate_core::text::on_one_line;
+use quorate_runner::inputs::origin::input_of;
 use quorate_work_queue::{
     AttemptOutcome, JobFilter, JobId, JobView, Name, Queue, Run, RunId, RunState, RunView,
     StageInfo, StageView, State,

@@ -4,15 +4,15 @@
 //! the run is removed. Files that are older than the window are ignored, so that an untouched file starts no second run when its
 //! key has expired.
 
-use super::input::{Items, key};
-use super::origin::Origins;
-use super::paths::{Here, item_of};
 use crate::errors::{Failure, Outcome};
 use crate::runtime::Readiness;
-use crate::submit::Item as Input;
-use crate::submit::pattern::PathFilter;
-use crate::submit::source::File;
 use futures::TryStreamExt as _;
+use quorate_runner::inputs::Item as Input;
+use quorate_runner::inputs::items::{Items, key};
+use quorate_runner::inputs::origin::Origins;
+use quorate_runner::inputs::paths::{Here, item_of};
+use quorate_runner::inputs::pattern::PathFilter;
+use quorate_runner::inputs::source::File;
 use quorate_work_queue::{
     Blob, BlobEntry, Blobs, Code, Error, Item, Name, NewRun, Queue, Run, RunState,
 };
@@ -221,7 +221,7 @@ impl Watcher {
             }
         };
         let (size, blob) = (entry.size, None);
-        item_of(&self.items, 0, File { path, size, blob }, &root)
+        Ok(item_of(&self.items, 0, File { path, size, blob }, &root)?)
     }
 
     async fn feed(&self, run: &Run, entry: &BlobEntry) -> Outcome {
@@ -309,7 +309,7 @@ async fn cancel_if_empty(run: &Run) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::input::ItemOptions;
+    use crate::pipeline::items::ItemOptions;
     use clap::{Args as _, FromArgMatches as _};
     use quorate_work_queue::{PipelineSpec, Stage, StageKind};
 

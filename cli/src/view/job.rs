@@ -5,8 +5,8 @@ use super::value::{formatted, is_short, unescaped, whole};
 use super::{Item, details};
 use crate::advice::Adviser;
 use crate::output::Render;
-use crate::pipeline::origin::input_of;
 use crate::table::{Fit, Table};
+use quorate_runner::inputs::origin::input_of;
 use quorate_work_queue::machine::{
     Attempt, AttemptOutcome, Dependency, EventKind, JobView, Progress, QueueEvent, State,
 };

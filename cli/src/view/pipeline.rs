@@ -5,9 +5,9 @@ use super::text::{age, duration, excerpt, file_names, instant, joined, more_dead
 use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::pipeline::graph::{self, Node};
-use crate::pipeline::origin::input_of;
 use crate::table::Table;
 use quorate_core::text::count;
+use quorate_runner::inputs::origin::input_of;
 use quorate_work_queue::graph::notes;
 use quorate_work_queue::{
     ItemView, JobId, JobView, PipelineSpec, PipelineView, Queue, RunView, Stage, StageKind,

@@ -5,10 +5,10 @@ use super::text::{age, instant, joined, or_dash, word};
 use super::{Item, QUOTA_PROBLEM, bar_line, quota_hint, unskipped_dead};
 use crate::advice::Adviser;
 use crate::output::Document;
-use crate::pipeline::origin::input_of;
 use crate::table::{Fit, Table};
 use quorate_core::error::Hint;
 use quorate_core::text::count;
+use quorate_runner::inputs::origin::input_of;
 use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{
     BatchState, BatchView, BlobStoreView, JobView, Name, QueueView, Rule, RunState, RunView,

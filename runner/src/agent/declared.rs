@@ -2,8 +2,8 @@
 //! owner can still change it, so it is examined before and after each attempt.
 
 use super::files::{fetch, io_failure};
-use super::stamp::Stamp;
 use super::workdir::AgentDir;
+use crate::hashes::stamp::Stamp;
 use futures::future::try_join_all;
 use quorate_work_queue::internal::{Dir, TRANSFERS_MAX, blocking};
 use quorate_work_queue::machine::{Blob, Failure};

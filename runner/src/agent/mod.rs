@@ -63,7 +63,6 @@ mod quarantine;
 mod scripts;
 mod setup;
 mod stage;
-pub mod stamp;
 mod streams;
 mod user;
 mod workdir;

@@ -81,6 +81,15 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     Ok(found)
 }
 
+/// Creates a named pipe. It runs a program, because macOS lacks `mkfifoat`.
+///
+/// # Panics
+/// The pipe cannot be created.
+pub fn create_pipe(path: &std::path::Path) {
+    let created = std::process::Command::new("mkfifo").arg(path).status();
+    assert!(created.expect("mkfifo exists").success());
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,13 +106,4 @@ mod tests {
         let range = FIRST..FIRST + COUNT;
         assert!(ports.iter().all(|port| range.contains(port)));
     }
-}
-
-/// Creates a named pipe. It runs a program, because macOS lacks `mkfifoat`.
-///
-/// # Panics
-/// The pipe cannot be created.
-pub fn create_pipe(path: &std::path::Path) {
-    let created = std::process::Command::new("mkfifo").arg(path).status();
-    assert!(created.expect("mkfifo exists").success());
 }

@@ -3,7 +3,7 @@
 use crate::job::blocking;
 use anyhow::{Context as _, ensure};
 use quorate_core::text::{hex, is_control};
-use quorate_runner::agent::stamp::{Stamp, sha256};
+use quorate_runner::hashes::stamp::{Stamp, sha256};
 use quorate_work_queue::{BlobEntry, Blobs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

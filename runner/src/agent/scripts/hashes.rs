@@ -1,7 +1,7 @@
 //! Hashes the scripts of a command, and reads only those that may have changed.
 
 use super::{Lookup, Script, Scripts};
-use crate::agent::stamp::{Stamp, sha256};
+use crate::hashes::stamp::{Stamp, sha256};
 use quorate_core::lock;
 use quorate_work_queue::internal::blocking;
 use quorate_work_queue::machine::RunId;

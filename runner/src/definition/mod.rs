@@ -1,0 +1,3 @@
+//! The definition of a pipeline.
+
+pub mod declared;

@@ -1,0 +1,4 @@
+//! The hashes of local files.
+
+pub mod cache;
+pub mod stamp;

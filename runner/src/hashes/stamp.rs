@@ -1,0 +1,89 @@
+//! Recognizes whether a local file has changed.
+
+use quorate_work_queue::internal::Digest;
+use serde::{Deserialize, Serialize};
+use std::fs::Metadata;
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The longest tick of the clock of a file system whose times have fractions of a second, and of any other.
+const FINE_TICK: Duration = Duration::from_millis(20);
+const COARSE_TICK: Duration = Duration::from_secs(2);
+
+/// The metadata that changes with the content of a file. It includes the time of the last status change, which no program can set.
+/// Two changes within one tick of the file system's clock can have the same stamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// In bytes.
+    pub size: u64,
+    inode: u64,
+    mode: u32,
+    /// Seconds and nanoseconds.
+    modified: (i64, i64),
+    /// The time of the last status change, in the same form.
+    pub changed: (i64, i64),
+}
+
+impl Stamp {
+    /// Returns the stamp of a file.
+    pub fn of(metadata: &Metadata) -> Self {
+        Self {
+            size: metadata.len(),
+            inode: metadata.ino(),
+            mode: metadata.mode(),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
+        }
+    }
+
+    /// Whether each change from now on gives the file another stamp. It waits if that takes only a moment.
+    pub fn settle(&self) -> bool {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let wait = settled_at(self.changed).saturating_sub(now);
+        if wait <= FINE_TICK {
+            std::thread::sleep(wait);
+        }
+        wait <= FINE_TICK
+    }
+
+    /// Returns the time since the start of the second of the last change.
+    pub(crate) fn age(&self) -> Duration {
+        let changed = Duration::from_secs(self.changed.0.unsigned_abs());
+        UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .saturating_sub(changed)
+    }
+}
+
+/// Returns the time since 1970 from which a change gives a file another status change time than this one.
+fn settled_at((seconds, nanos): (i64, i64)) -> Duration {
+    let tick = if nanos == 0 { COARSE_TICK } else { FINE_TICK };
+    let rest = Duration::from_nanos(nanos.unsigned_abs()) + tick;
+    Duration::from_secs(seconds.unsigned_abs()).saturating_add(rest)
+}
+
+/// Returns the hash of the content of a file, in hexadecimal digits.
+pub fn sha256(path: &Path) -> std::io::Result<String> {
+    let (mut file, mut hash) = (std::fs::File::open(path)?, Digest::default());
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hash.sha256()),
+            read => hash.update(&buffer[..read]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_without_a_fraction_is_trusted_later() {
+        assert_eq!(settled_at((7, 0)), Duration::from_secs(9));
+        assert_eq!(settled_at((7, 1_000_000)), Duration::from_millis(7_021));
+    }
+}

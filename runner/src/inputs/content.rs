@@ -1,0 +1,134 @@
+//! The input of a run in edition 2, in which a file counts with its content.
+
+use crate::error::{Error, Result};
+use crate::hashes::cache::{Memo, changed};
+use crate::inputs::Item as Input;
+use crate::inputs::items::{Items, key, short_hash};
+use crate::inputs::origin::common_dir;
+use crate::inputs::paths::{Here, item_of};
+use crate::local;
+use quorate_work_queue::Item;
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+
+#[derive(Clone)]
+pub struct Content {
+    /// They have no files before [`Content::hash`].
+    pub items: Vec<Item>,
+    /// The absolute path of each file, and its size when it was selected, by the index of its item.
+    pub files: BTreeMap<usize, (PathBuf, u64)>,
+    /// The absolute directory to which the paths of results are relative.
+    pub root: Option<PathBuf>,
+}
+
+impl Content {
+    /// Makes the items without reading a file. Each input comes with the root of its argument. `to` is the directory of the results.
+    pub fn new(
+        mut inputs: Vec<(Input, PathBuf)>,
+        items: &Items,
+        to: Option<&Path>,
+    ) -> Result<Self> {
+        let here = Here::new()?;
+        for file in inputs.iter_mut().filter_map(|(it, _)| it.file.as_mut()) {
+            file.path = here.resolve(&file.path);
+        }
+        exclude(
+            &mut inputs,
+            &here.resolve(Path::new(local::DIR)),
+            "name the original files",
+        )?;
+        if let Some(to) = to {
+            let remedy = "pass a directory to --to that does not contain the inputs";
+            exclude(&mut inputs, &here.resolve(to), remedy)?;
+        }
+        let (mut inside, mut is_relative) = (Vec::new(), true);
+        for (input, root) in &inputs {
+            if let Some(file) = &input.file {
+                // The file itself counts too, because `..` after a wildcard can leave the root.
+                inside.extend([here.resolve(root).join("*"), file.path.clone()]);
+                is_relative &= here.spell(&file.path, root.is_relative()).is_relative();
+            }
+        }
+        let root = common_dir(&inside);
+        let shown_root = here.spell(&root, is_relative);
+        let mut content = Self {
+            items: Vec::new(),
+            files: BTreeMap::new(),
+            root: (!inside.is_empty()).then_some(root),
+        };
+        for (index, (mut input, root)) in (0_u32..).zip(inputs) {
+            let Some(mut file) = input.file.take() else {
+                input.index = index;
+                content.items.extend(items.make(&[input])?);
+                continue;
+            };
+            let shown = here.spell(&file.path, root.is_relative());
+            let path = std::mem::replace(&mut file.path, shown);
+            content.files.insert(index as usize, (path, file.size));
+            content
+                .items
+                .push(item_of(items, index, file, &shown_root)?);
+        }
+        Ok(content)
+    }
+
+    pub fn paths(&self) -> Vec<PathBuf> {
+        Vec::from_iter(self.files.values().map(|(path, _)| path.clone()))
+    }
+
+    /// Gives each item its file, which has its name in place of a URI.
+    pub async fn hash(&mut self, memo: &mut Memo) -> Result<()> {
+        let blobs = memo.hash(&self.paths()).await?;
+        for ((index, (path, size)), blob) in self.files.iter().zip(blobs) {
+            if blob.size != *size {
+                return Err(changed(path));
+            }
+            self.items[*index].inputs = vec![blob];
+        }
+        Ok(())
+    }
+
+    /// Returns a hash of the hashed items and of the parameters of a run.
+    pub fn fingerprint(&self, params: &BTreeMap<String, String>) -> u64 {
+        let mut hash = Sha256::new();
+        for item in &self.items {
+            let kind = if item.payload_is_json { "json" } else { "text" };
+            let file = item.inputs.first().map_or("", |it| &*it.sha256);
+            let mut parts = vec![&item.payload[..], file.as_bytes()];
+            for (name, value) in &item.labels {
+                parts.extend([name.as_bytes(), value.as_bytes()]);
+            }
+            hash.update(key(kind, &parts));
+        }
+        for (name, value) in params {
+            hash.update(key("param", &[name.as_bytes(), value.as_bytes()]));
+        }
+        short_hash(hash)
+    }
+}
+
+/// Removes the files below a directory, and the links to them. Fails if that leaves no file.
+fn exclude(inputs: &mut Vec<(Input, PathBuf)>, dir: &Path, remedy: &str) -> Result<()> {
+    let Ok(real) = dir.canonicalize() else {
+        return Ok(());
+    };
+    let leads_inside = |path: &Path| path.canonicalize().is_ok_and(|it| it.starts_with(&real));
+    let (mut parents, before) = (HashMap::new(), inputs.len());
+    inputs.retain(|(input, _)| {
+        let Some(path) = input.file.as_ref().map(|file| file.path.as_path()) else {
+            return true;
+        };
+        let parent = path.parent().unwrap_or(path);
+        let known = parents.entry(parent.to_owned());
+        let is_inside = *known.or_insert_with(|| parent.starts_with(dir) || leads_inside(parent));
+        !(is_inside || (path.is_symlink() && leads_inside(path)))
+    });
+    if inputs.len() < before && inputs.iter().all(|(it, _)| it.file.is_none()) {
+        return Err(Error::usage(format!(
+            "the files below {} are never inputs, and there are no others; {remedy}",
+            dir.display()
+        )));
+    }
+    Ok(())
+}

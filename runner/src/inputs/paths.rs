@@ -1,0 +1,93 @@
+//! The paths by which items name their input files in edition 2.
+//!
+//! The path of a file is a part of its key in the cache. So it depends neither on the other inputs, nor on the place of the project.
+
+use crate::error::{Error, Result};
+use crate::inputs::Item as Input;
+use crate::inputs::items::Items;
+use crate::inputs::source::File;
+use quorate_work_queue::{Item, limits};
+use std::path::{Path, PathBuf};
+
+/// The current directory.
+pub struct Here(PathBuf);
+
+impl Here {
+    pub fn new() -> Result<Self> {
+        let current = std::env::current_dir().map(Self);
+        current.map_err(|error| Error::config(format!("the current directory: {error}")))
+    }
+
+    /// Returns an absolute path without `.` and `..`. Only the links before a `..` are followed.
+    pub fn resolve(&self, path: &Path) -> PathBuf {
+        let path = self.0.join(path);
+        let resolved = || {
+            let up = path.ancestors().find(|it| it.ends_with(".."))?;
+            Some(up.canonicalize().ok()?.join(path.strip_prefix(up).ok()?))
+        };
+        PathBuf::from_iter(resolved().as_ref().unwrap_or(&path))
+    }
+
+    /// Makes a resolved path relative if it is below the current directory, or if the user has named it by a relative path.
+    pub fn spell(&self, path: &Path, is_relative: bool) -> PathBuf {
+        let levels = if is_relative { usize::MAX } else { 1 };
+        let mut spelled = PathBuf::new();
+        for dir in self.0.ancestors().take(levels) {
+            if let Ok(rest) = path.strip_prefix(dir) {
+                spelled.extend(rest);
+                return spelled;
+            }
+            spelled.push("..");
+        }
+        path.to_owned()
+    }
+}
+
+/// Returns the item of a file, with the labels of its origin. Its path and `root` are spelled as the item shows them.
+pub fn item_of(items: &Items, index: u32, file: File, root: &Path) -> Result<Item> {
+    let input = Input::of_file(index, file);
+    let made = items.make(std::slice::from_ref(&input))?.pop();
+    let (mut item, root) = (made.unwrap_or_default(), root.to_string_lossy());
+    for (key, value) in [(Item::INPUT, &*input.text), (Item::INPUT_ROOT, &*root)] {
+        if item.label(key).is_some() {
+            return Err(Error::usage(format!(
+                "--label {key}: edition 2 sets this label itself; use another name"
+            )));
+        }
+        item.labels.push((key.into(), value.into()));
+    }
+    let (count_max, bytes_max) = (limits::LABELS_MAX, limits::TEXT_BYTES_MAX);
+    if item.labels.len() > count_max {
+        return Err(Error::usage(format!(
+            "--label: an item has at most {count_max} labels, of which two name its file; pass fewer"
+        )));
+    }
+    if let Some((key, _)) = item.labels.iter().find(|(_, it)| it.len() > bytes_max) {
+        return Err(Error::usage(format!(
+            "{}: its label {key} would have more than {bytes_max} bytes; shorten the path or the label",
+            input.text
+        )));
+    }
+    Ok(item)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_absolute_only_if_it_is_elsewhere_and_was_named_so() {
+        let here = Here("/work/films".into());
+        for (path, is_relative, expected) in [
+            ("/work/films/in/a", false, "in/a"),
+            ("./in//a", true, "in/a"),
+            ("", true, ""),
+            ("/work/x/a", true, "../x/a"),
+            ("/work", true, ".."),
+            ("/work/films2/a", false, "/work/films2/a"),
+        ] {
+            let spelled = here.spell(&here.resolve(Path::new(path)), is_relative);
+            assert_eq!(spelled.to_str(), Some(expected));
+        }
+    }
+}

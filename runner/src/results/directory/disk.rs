@@ -1,0 +1,202 @@
+//! Examines and changes the files of the directory. It follows no link below it.
+
+use super::names::Wanted;
+use super::plan::{Facts, Found, Plan, parents};
+use super::record::{Files, is_allowed};
+use crate::error::{Error, Result};
+use crate::hashes::stamp::{Stamp, sha256};
+use crate::results::download::{self, DOWNLOADS_MAX, Staging, report};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_core::system::{sync_all, sync_dir};
+use quorate_work_queue::Blobs;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::time::Duration;
+
+/// A process waits for another one for ten minutes.
+const LOCK_TRIES: usize = 6_000;
+const LOCK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Waits until no other process updates the directory. The lock ends when the file is closed.
+pub(super) async fn lock(dir: &Path) -> Result<File> {
+    let file = File::open(dir).map_err(|error| download::unusable(dir, error))?;
+    let busy = format!("another process writes results to {}", dir.display());
+    for tried in 0..LOCK_TRIES {
+        // A network file system may have no locks.
+        if !matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+            return Ok(file);
+        }
+        if tried == 0 {
+            report(format!("waiting, because {busy}"));
+        }
+        tokio::time::sleep(LOCK_INTERVAL).await;
+    }
+    Err(Error::temporary(format!(
+        "{busy}; repeat the command when it has ended"
+    )))
+}
+
+/// Finds what the directory has. It reads only files whose stamp is unknown, and that the run may change.
+pub(super) fn examine<'a>(
+    dir: &Path,
+    wanted: &'a [Wanted<'a>],
+    recorded: &'a Files,
+    released: &'a BTreeSet<&'a str>,
+) -> Facts<'a> {
+    let results = BTreeSet::from_iter(
+        wanted
+            .iter()
+            .map(|it| it.path.as_str())
+            .filter(|it| is_allowed(it)),
+    );
+    let paths = results
+        .iter()
+        .copied()
+        .chain(recorded.keys().map(String::as_str));
+    let paths = BTreeSet::from_iter(paths.flat_map(|path| parents(path).chain([path])));
+    let look = |path: &str| match dir.join(path).symlink_metadata() {
+        Ok(it) if it.is_file() => {
+            let stamp = Stamp::of(&it);
+            let mut claims = recorded.get(path).into_iter().flatten();
+            if let Some(claim) = claims.clone().find(|it| it.stamp == Some(stamp)) {
+                return Found::File(stamp, Some(claim.sha256.clone()));
+            }
+            let matters = results.contains(path)
+                || claims.any(|it| it.stamp.is_none() || released.contains(it.input.as_str()));
+            match matters.then(|| sha256(&dir.join(path))).transpose() {
+                Ok(hash) => Found::File(stamp, hash),
+                Err(error) => Found::Unusable(format!(
+                    "{path}: {error}; make it readable, or move it away"
+                )),
+            }
+        }
+        Ok(it) if it.is_dir() => {
+            match results.contains(path) && has_only_recorded(dir, path, recorded) {
+                true => Found::RecordedDir,
+                false => Found::Dir,
+            }
+        }
+        Ok(_) => Found::Unusable(format!("{path} is a link or a special file; move it away")),
+        Err(error) if error.kind() == ErrorKind::NotFound => Found::Missing,
+        Err(error) => Found::Unusable(format!("{path}: {error}")),
+    };
+    let mut found = BTreeMap::<&str, Found>::new();
+    // Each path follows its parent.
+    for path in paths {
+        let here = match parents(path)
+            .next_back()
+            .and_then(|parent| found.get(parent))
+        {
+            Some(Found::Missing | Found::File(..)) => Found::Missing,
+            Some(Found::Unusable(reason)) => Found::Unusable(reason.clone()),
+            _ => look(path),
+        };
+        found.insert(path, here);
+    }
+    Facts {
+        wanted,
+        recorded,
+        released,
+        found,
+    }
+}
+
+/// Whether a directory exists only for recorded files.
+fn has_only_recorded(dir: &Path, path: &str, recorded: &Files) -> bool {
+    let is_recorded = |entry: fs::DirEntry| {
+        let path = format!("{path}/{}", entry.file_name().to_string_lossy());
+        match entry.file_type().is_ok_and(|it| it.is_dir()) {
+            true => has_only_recorded(dir, &path, recorded),
+            false => recorded.contains_key(&path),
+        }
+    };
+    recorded
+        .range(format!("{path}/")..format!("{path}0"))
+        .next()
+        .is_some()
+        && dir
+            .join(path)
+            .read_dir()
+            .is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_recorded)))
+}
+
+/// Executes a plan.
+pub(super) struct Writer<'a> {
+    pub(super) dir: &'a Path,
+    pub(super) facts: &'a Facts<'a>,
+    pub(super) staging: &'a Staging,
+    pub(super) store: Option<&'a Blobs>,
+}
+
+impl Writer<'_> {
+    /// Returns the new claims, once all changes are durable.
+    pub(super) async fn apply(&self, plan: &Plan<'_>) -> Result<Files> {
+        plan.clear.iter().try_for_each(|path| self.remove(path))?;
+        let mut files = plan.files.clone();
+        let writes = stream::iter(&plan.write).map(|file| self.write(file));
+        let stamps: Vec<Stamp> = writes.buffered(DOWNLOADS_MAX).try_collect().await?;
+        for (file, stamp) in plan.write.iter().zip(stamps) {
+            files.insert(file.path.clone(), vec![file.claim(Some(stamp))]);
+        }
+        // This includes the files that a killed process has renamed.
+        let changed = files
+            .iter()
+            .filter(|(path, claims)| self.facts.recorded.get(*path) != Some(*claims));
+        self.sync(changed.map(|(path, _)| path.as_str()))?;
+        plan.remove.iter().try_for_each(|path| self.remove(path))?;
+        self.sync(plan.remove.iter().copied())?;
+        Ok(files)
+    }
+
+    async fn write(&self, file: &Wanted<'_>) -> Result<Stamp> {
+        let to = self.dir.join(&file.path);
+        let failed = |error: io::Error| Error::file(&to, error);
+        let new = self.staging.fetch(file.content, self.store).await?;
+        let handle = File::open(&new).map_err(failed)?;
+        let synced = tokio::task::spawn_blocking(move || sync_all(&handle)).await;
+        synced.map_err(Error::temporary)?.map_err(failed)?;
+        self.check_unchanged(&file.path)?;
+        download::place(&new, &to)?;
+        Ok(Stamp::of(&to.symlink_metadata().map_err(failed)?))
+    }
+
+    /// Removes a file if there was one, and then its parents as far as they are empty.
+    fn remove(&self, path: &str) -> Result<()> {
+        if self.facts.stamp(path).is_some() {
+            self.check_unchanged(path)?;
+            let file = self.dir.join(path);
+            fs::remove_file(&file).map_err(|error| Error::file(&file, error))?;
+        }
+        for parent in parents(path).rev() {
+            let _if_empty = fs::remove_dir(self.dir.join(parent));
+        }
+        Ok(())
+    }
+
+    /// Fails if a path has changed since the plan was made. The downloads can take hours.
+    fn check_unchanged(&self, path: &str) -> Result<()> {
+        let file = self.dir.join(path);
+        let stamp = file.symlink_metadata().ok().map(|it| Stamp::of(&it));
+        if stamp == self.facts.stamp(path)
+            && !parents(path).any(|it| self.dir.join(it).is_symlink())
+        {
+            return Ok(());
+        }
+        Err(Error::temporary(format!(
+            "{} has changed while the results were written; repeat the command",
+            file.display()
+        )))
+    }
+
+    /// Syncs the remaining directories of these paths.
+    fn sync<'p>(&self, paths: impl Iterator<Item = &'p str>) -> Result<()> {
+        let dirs = BTreeSet::from_iter(paths.flat_map(|path| parents(path).chain([""])));
+        let mut dirs = dirs
+            .into_iter()
+            .map(|it| self.dir.join(it))
+            .filter(|it| it.is_dir());
+        dirs.try_for_each(|dir| sync_dir(&dir).map_err(|error| Error::file(&dir, error)))
+    }
+}

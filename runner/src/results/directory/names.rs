@@ -1,0 +1,98 @@
+//! Chooses the path of each file and payload among the results of a run.
+
+use super::record::NO_INPUT;
+use crate::results::download::{self, Content};
+use crate::results::download::{payload_name, payload_of};
+use quorate_work_queue::{Blob, ItemView, Name, PipelineSpec};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A file that the directory should have.
+pub(super) struct Wanted<'a> {
+    pub(super) path: String,
+    /// A path below the root, or [`NO_INPUT`].
+    pub(super) input: &'a str,
+    /// The index of its result.
+    pub(super) index: u32,
+    pub(super) content: Content<'a>,
+    /// Empty until it is known.
+    pub(super) sha256: String,
+}
+
+/// Where a result comes from.
+#[derive(PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The file with this path below the root.
+    File(String),
+    /// An input that is not a file.
+    Payload,
+    /// All inputs of the run.
+    All,
+}
+
+/// Returns the stages that combine all inputs, and the later ones.
+pub(super) fn combined_stages(spec: &PipelineSpec) -> BTreeSet<&Name> {
+    let combining = spec
+        .stages
+        .iter()
+        .filter(|it| it.kind.combines() && it.by.is_none());
+    let later = combining.flat_map(|it| spec.stages.iter().zip(spec.stages_from(Some(&it.name))));
+    later
+        .filter_map(|(stage, is_later)| is_later.then_some(&stage.name))
+        .collect()
+}
+
+/// Names the payload and the files of each item.
+pub(super) fn wanted<'a>(
+    items: &'a [ItemView],
+    files: &'a [Vec<Blob>],
+    origins: &'a [Origin],
+) -> Vec<Wanted<'a>> {
+    let mut wanted = Vec::new();
+    for (index, ((ItemView { item, .. }, files), origin)) in
+        (0..).zip(items.iter().zip(files).zip(origins))
+    {
+        let suffix = payload_name(item);
+        let whole = (suffix.to_owned(), &item.payload[..]);
+        let (input, (name, payload), prefix) = match origin {
+            Origin::File(input) => (input.as_str(), payload_of(item, files, suffix), None),
+            Origin::Payload => (NO_INPUT, whole, Some(index)),
+            Origin::All if files.is_empty() => (NO_INPUT, whole, None),
+            Origin::All => (NO_INPUT, payload_of(item, files, suffix), None),
+        };
+        let dir = &input[..start_of_name(input)];
+        let named = download::named((&name, payload), files, prefix);
+        wanted.extend(named.map(|(name, content)| Wanted {
+            path: format!("{dir}{name}"),
+            input,
+            index,
+            content,
+            sha256: String::new(),
+        }));
+    }
+    number_payloads(&mut wanted);
+    wanted
+}
+
+fn start_of_name(path: &str) -> usize {
+    path.rfind('/').map_or(0, |slash| slash + 1)
+}
+
+/// Numbers the payloads of one input that have the same name, such as emitted lines. No command can choose their names.
+fn number_payloads(wanted: &mut [Wanted<'_>]) {
+    let mut groups = BTreeMap::<_, Vec<&mut String>>::new();
+    for file in wanted
+        .iter_mut()
+        .filter(|it| matches!(it.content, Content::Result(_)))
+    {
+        groups
+            .entry((file.input, file.path.clone()))
+            .or_default()
+            .push(&mut file.path);
+    }
+    for group in groups.into_values().filter(|it| it.len() > 1) {
+        for (number, path) in group.into_iter().enumerate() {
+            let start = start_of_name(path);
+            path.insert_str(start, &format!("{number:06}-"));
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The hidden file that lists what one pipeline has written to a directory.
+
+use super::root::Root;
+use crate::error::{Error, Result};
+use crate::hashes::stamp::Stamp;
+use crate::results::download::{Content, Staging};
+use quorate_core::system::{sync_all, sync_dir};
+use quorate_work_queue::Name;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The version of the format.
+const VERSION: u32 = 1;
+
+/// The limit on the size of a record, which suffices for millions of files.
+const BYTES_MAX: u64 = 1 << 30;
+
+/// The input of the results that come from no single file.
+pub(super) const NO_INPUT: &str = "";
+
+/// The claims on each path below the directory.
+pub(super) type Files = BTreeMap<String, Vec<Claim>>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    version: u32,
+    /// Absent until a run has input files.
+    pub(super) root: Option<Root>,
+    pub(super) files: Files,
+    /// The inputs of the runs from which the files with [`NO_INPUT`] come.
+    pub(super) sources: BTreeSet<Source>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Source {
+    /// A path below the root.
+    File(String),
+    /// The fingerprint of a run whose inputs are not known as files.
+    Run(u64),
+}
+
+/// States that a file is a result of an input, as long as it has this content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    /// A path below the root, or [`NO_INPUT`].
+    pub(super) input: String,
+    pub(super) sha256: String,
+    /// Absent while the file is being written.
+    pub(super) stamp: Option<Stamp>,
+    /// Whether the file was already there. It is then never replaced or removed.
+    pub(super) is_foreign: bool,
+}
+
+/// Whether a path stays below its directory, and is the only spelling of its file.
+pub(super) fn is_plain(path: &str) -> bool {
+    !path.contains('\0') && !path.split('/').any(|part| matches!(part, "" | "." | ".."))
+}
+
+/// Whether a result may have this path. The records and the downloads have reserved names.
+pub(super) fn is_allowed(path: &str) -> bool {
+    is_plain(path) && !path.starts_with(".quorate-")
+}
+
+fn path(dir: &Path, pipeline: &Name) -> PathBuf {
+    dir.join(format!(".quorate-results-{pipeline}.json"))
+}
+
+impl Record {
+    pub(super) fn new(root: Option<Root>, files: Files, sources: BTreeSet<Source>) -> Self {
+        Self {
+            version: VERSION,
+            root,
+            files,
+            sources,
+        }
+    }
+
+    /// Returns an empty record if there is none.
+    pub(super) fn read(dir: &Path, pipeline: &Name) -> Result<Self> {
+        let path = path(dir, pipeline);
+        let bytes = match path.symlink_metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Self::new(None, Files::new(), BTreeSet::new()));
+            }
+            Ok(found) if !found.is_file() || found.len() > BYTES_MAX => Vec::new(),
+            _ => fs::read(&path).map_err(|error| Error::file(&path, error))?,
+        };
+        Self::parse(&bytes).map_err(|reason| Error::file(&path, reason))
+    }
+
+    fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
+        #[derive(Deserialize)]
+        struct Header {
+            version: u32,
+        }
+        let record = serde_json::from_slice(bytes).ok().filter(Self::is_valid);
+        record.ok_or_else(|| match serde_json::from_slice::<Header>(bytes) {
+            Ok(header) if header.version > VERSION => {
+                "a newer version of Quorate has written this record; use that version, or name another directory with --to"
+            }
+            _ => "this record of the results is damaged; restore it, or delete it, after which the files that are there are never replaced or removed",
+        })
+    }
+
+    fn is_valid(&self) -> bool {
+        let mut claims = self.files.values().flatten();
+        self.version == VERSION
+            && self.files.keys().all(|path| is_allowed(path))
+            && claims.all(|it| it.input == NO_INPUT || is_plain(&it.input))
+    }
+
+    /// Replaces the stored record in one durable step.
+    pub(super) async fn write(&self, dir: &Path, pipeline: &Name, staging: &Staging) -> Result<()> {
+        let path = path(dir, pipeline);
+        let bytes = serde_json::to_vec(self).map_err(|error| Error::file(&path, error))?;
+        if bytes.len() as u64 > BYTES_MAX {
+            return Err(Error::file(
+                dir,
+                "it has too many results; name another directory with --to",
+            ));
+        }
+        let new = staging.fetch(Content::Result(&bytes), None).await?;
+        File::open(&new)
+            .and_then(|file| sync_all(&file))
+            .and_then(|()| fs::rename(&new, &path))
+            .and_then(|()| sync_dir(dir))
+            .map_err(|error| Error::file(&path, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOLDEN: &str = r#"{"version":1,"root":{"inputs":"/p/in","results":"/p/out","current":"/p"},"files":{"a.mp4":[{"input":"a.mkv","sha256":"00","stamp":{"size":1,"inode":2,"mode":420,"modified":[3,4],"changed":[5,6]},"is_foreign":false}]},"sources":[{"file":"b.mkv"},{"run":7}]}"#;
+
+    #[test]
+    fn the_format_is_fixed_and_no_path_leads_outside() {
+        let record = Record::parse(GOLDEN.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&record).unwrap(), GOLDEN);
+        for (old, new, reason) in [
+            ("a.mp4", "../a.mp4", "damaged"),
+            ("a.mp4", "/a.mp4", "damaged"),
+            ("a.mp4", ".quorate-results-q.json", "damaged"),
+            ("a.mkv", "../a.mkv", "damaged"),
+            ("7}]}", "", "damaged"),
+            (r#""version":1"#, r#""version":2"#, "newer version"),
+        ] {
+            let error = Record::parse(GOLDEN.replace(old, new).as_bytes()).unwrap_err();
+            assert!(error.contains(reason), "{new}: {error}");
+        }
+    }
+}

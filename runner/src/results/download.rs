@@ -1,0 +1,150 @@
+//! Copies results and their files to a directory, for `quorate jobs outputs` and `quorate pipeline results`.
+
+pub use super::staging::{Staging, place};
+
+use crate::agent::output_paths;
+use crate::error::{Error, Result};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_core::output::Destination;
+use quorate_core::system::sync_dir;
+use quorate_core::text::printable;
+use quorate_work_queue::{Blob, Blobs, Item};
+use serde_json::{Value, json};
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// Number of files that are fetched at the same time, which hides the latency of a bucket.
+pub const DOWNLOADS_MAX: usize = 8;
+
+/// The content of a file that is to be written.
+#[derive(Clone, Copy)]
+pub enum Content<'a> {
+    Result(&'a [u8]),
+    File(&'a Blob),
+}
+
+/// Fails without a blob store.
+pub fn require_store(store: Option<&Blobs>) -> Result<&Blobs> {
+    let advice =
+        "the files are in the blob store of the workers; set --blobs (QUORATE_BLOBS) to it";
+    store.ok_or_else(|| Error::config(advice))
+}
+
+/// Prints a line to stderr, also if that is not a terminal.
+pub fn report(text: impl Display) {
+    Destination::Stderr.line(printable(&text.to_string()));
+}
+
+pub fn warn(text: impl Display) {
+    report(format_args!("warning: {text}"));
+}
+
+/// Returns the failure for a directory that cannot take files.
+pub fn unusable(dir: &Path, error: impl Display) -> Error {
+    Error::file(dir, format!("{error}; name a writable directory with --to"))
+}
+
+/// Returns a directory and its parents, up to the first that exists.
+fn up_to_existing(dir: &Path) -> Vec<PathBuf> {
+    let parent_of_missing = |path: &PathBuf| match path.symlink_metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => path.parent().map(Path::to_owned),
+        _ => None,
+    };
+    std::iter::successors(Some(Path::new(".").join(dir)), parent_of_missing).collect()
+}
+
+/// Fails unless the directory of `--to` is writable, or can be created. It leaves nothing behind.
+pub fn check_dir(dir: &Path) -> Result<()> {
+    let existing = up_to_existing(dir).pop().unwrap_or_default();
+    tempfile::tempfile_in(existing)
+        .map(drop)
+        .map_err(|error| unusable(dir, error.kind()))
+}
+
+/// Creates the directory of `--to`.
+pub fn create_dir(dir: &Path) -> Result<()> {
+    let dirs = up_to_existing(dir);
+    std::fs::create_dir_all(dir).map_err(|error| unusable(dir, error))?;
+    for parent in dirs.iter().skip(1) {
+        // A parent need not be readable.
+        let _best_effort = sync_dir(parent);
+    }
+    Ok(())
+}
+
+/// Returns a distinct relative path for a result, unless it is empty, and for each of its files. The paths begin with `index`.
+pub fn named<'a>(
+    (name, result): (&str, &'a [u8]),
+    files: &'a [Blob],
+    index: Option<u32>,
+) -> impl Iterator<Item = (String, Content<'a>)> {
+    let mut blobs = files.to_vec();
+    let mut contents = Vec::from_iter(files.iter().map(Content::File));
+    if !result.is_empty() {
+        // The result comes first, so that no file takes its name.
+        let blob = Blob {
+            uri: name.into(),
+            sha256: "".into(),
+            size: 0,
+        };
+        blobs.insert(0, blob);
+        contents.insert(0, Content::Result(result));
+    }
+    output_paths(&blobs, index).into_iter().zip(contents)
+}
+
+/// Returns the files of a job or an item, including those in a list. An error in `store` counts only if there are files.
+pub async fn expand(files: &[Blob], store: Result<&Blobs>) -> Result<Vec<Blob>> {
+    if files.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(store?.expand(files).await?)
+}
+
+/// Writes files below `dir` that must not exist yet. Each appears only when it is complete.
+pub async fn write(
+    dir: &Path,
+    files: &[(PathBuf, Content<'_>)],
+    store: Option<&Blobs>,
+) -> Result<()> {
+    create_dir(dir)?;
+    let staging = &Staging::create(dir)?;
+    let writes = stream::iter(files).map(|(path, content)| async move {
+        let (new, path) = (staging.fetch(*content, store).await?, dir.join(path));
+        match path.symlink_metadata() {
+            Ok(_) => Err(exists(&path)),
+            Err(_) => place(&new, &path),
+        }
+    });
+    writes.buffered(DOWNLOADS_MAX).try_collect().await
+}
+
+/// Returns the failure for a path that is not free.
+pub fn exists(path: &Path) -> Error {
+    let path = path.display();
+    Error::config(format!("{path} exists already; choose an empty directory"))
+}
+
+pub fn payload_name(item: &Item) -> &'static str {
+    match item.payload_is_json {
+        true => "result.json",
+        false => "result",
+    }
+}
+
+/// Returns the name and the content of the file for a payload, for `--keep-paths`. Many payloads share a directory, so each is named
+/// after the first file or directory of its item, or else after its input.
+pub fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
+    let file = output_paths(files.get(..1).unwrap_or_default(), None).pop();
+    let file = file.as_deref().and_then(|path| path.split('/').next());
+    let payload = serde_json::from_slice::<Value>(&item.payload).ok();
+    // This is the payload of a file in `items/`, which only repeats its name.
+    if file.is_some() && payload == Some(json!({"name": file})) {
+        return (String::new(), &[]);
+    }
+    let input = item.label(Item::INPUT).and_then(|it| it.rsplit('/').next());
+    let name = file.or(input);
+    let name = name.map_or_else(|| suffix.to_owned(), |name| format!("{name}.{suffix}"));
+    (name, &item.payload)
+}

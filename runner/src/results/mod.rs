@@ -1,0 +1,6 @@
+//! Writes results to a directory.
+
+pub mod directory;
+pub mod download;
+mod staging;
+pub mod warnings;
