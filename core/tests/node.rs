@@ -7,6 +7,7 @@ use quorate_core::codec::{self, CodecError};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::{ApplyContext, LeaderState, OpKey, Origin, StateMachine, WaitKey};
 use quorate_core::node::{Config, Control, Node, NodeState};
+use quorate_core::service::ClusterService as _;
 use quorate_core::types::{LogTime, MonoInstant, Name, NodeId, Principal};
 use quorate_core::{background, clock};
 use serde::{Deserialize, Serialize};
@@ -352,6 +353,10 @@ async fn three_nodes_survive_the_loss_of_the_leader_and_a_restart_of_all() {
         let refused = activate(2).await.unwrap_err();
         assert_eq!(refused.code, Code::LevelNotActive);
         assert!(refused.detail.contains("node 3"), "{refused}");
+        // The hints of the leader arrive also at a follower.
+        let refused = node.transfer(&Principal::anonymous(), 9).await.unwrap_err();
+        assert_eq!(refused.message(), "node 9 is not a member");
+        assert_eq!(refused.hints()[0].command, ["cluster", "status"]);
     }
 
     // A caller that waits at a follower and disconnects takes nothing.
