@@ -23,7 +23,7 @@ impl Location {
         let is_odd = |letter: char| scheme != "s3" && (letter == '?' || letter.is_ascii_control());
         if !is_label(bucket) || !is_plain(path.trim_end_matches('/')) || path.contains(is_odd) {
             return Err(format!(
-                "the URL of the blob store is invalid; write {scheme}://bucket/prefix"
+                "the URL of the bucket is invalid; write {scheme}://bucket/prefix"
             ));
         }
         Ok(Self {
