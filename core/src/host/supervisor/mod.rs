@@ -37,6 +37,8 @@ mod process;
 #[doc(hidden)]
 pub mod script;
 
+#[doc(hidden)]
+pub use process::run_if_supervisor_beside_threads;
 pub use process::{main, run_if_supervisor};
 
 use crate::clock;

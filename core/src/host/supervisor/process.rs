@@ -33,14 +33,69 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// A supervisor of a pool ends with a command that runs for longer, because the cost of its own start then hardly matters.
 const SHORT_MAX: Duration = Duration::from_secs(1);
 
+/// Replaces [`SUBCOMMAND`] in a supervisor that has started again with all signals blocked.
+const RESTARTED: &str = "__exec-restarted";
+
 /// Runs as a supervisor if the program was started as one. Call it first in `main`, and return its exit code.
 pub fn run_if_supervisor() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     (args.next()? == SUBCOMMAND).then(|| main(args))
 }
 
+/// Like [`run_if_supervisor`], for a program whose async runtime has already started threads and opened files.
+///
+/// A signal that one of those threads accepts would end the supervisor. The program therefore replaces itself once more with all
+/// signals blocked, which each new thread inherits.
+#[doc(hidden)]
+pub fn run_if_supervisor_beside_threads() -> Option<ExitCode> {
+    let mut args = std::env::args_os().skip(1);
+    let first = args.next()?;
+    let error = if first == SUBCOMMAND {
+        restart_with_blocked_signals(args)
+    } else if first == RESTARTED {
+        match SigSet::empty().thread_set_mask() {
+            Ok(()) => return Some(supervise(args, is_inherited)),
+            Err(error) => error.into(),
+        }
+    } else {
+        return None;
+    };
+    Some(cannot_supervise(&error))
+}
+
+/// Returns only if it fails.
+fn restart_with_blocked_signals(args: impl Iterator<Item = OsString>) -> io::Error {
+    let own = SigSet::all()
+        .thread_block()
+        .map_err(io::Error::from)
+        .and_then(|()| super::Helper::own());
+    match own {
+        Ok(own) => Command::new(own.program).arg(RESTARTED).args(args).exec(),
+        Err(error) => error,
+    }
+}
+
+/// Whether this process is known to have received an open file from its parent. It has opened its own with `O_CLOEXEC`. Only Linux
+/// shows that flag for a bare number.
+fn is_inherited(file: i32) -> bool {
+    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{file}")).unwrap_or_default();
+    let flags = info.lines().find_map(|line| line.strip_prefix("flags:"));
+    let flags = flags.and_then(|octal| u32::from_str_radix(octal.trim(), 8).ok());
+    flags.is_some_and(|flags| flags & rustix::fs::OFlags::CLOEXEC.bits() == 0)
+}
+
+fn cannot_supervise(error: &io::Error) -> ExitCode {
+    let _ = writeln!(io::stderr(), "cannot supervise the command: {error}");
+    ExitCode::from(70)
+}
+
 /// Runs as a supervisor. The arguments are the deadline, the isolation, `--`, the command, and its arguments.
-pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
+pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    supervise(args, |_| true)
+}
+
+/// `may_close` selects the open files that an isolation closes.
+fn supervise(mut args: impl Iterator<Item = OsString>, may_close: fn(i32) -> bool) -> ExitCode {
     let first = args.next().unwrap_or_default();
     let deadline = first.to_str().and_then(|text| text.parse().ok());
     let isolation = args.next().and_then(|text| Isolation::parse(&text));
@@ -50,11 +105,12 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     });
     let argv = Vec::from_iter(args);
     let supervised = match (deadline, isolation) {
-        (None, Some(isolation)) if first == POOL => {
-            Supervisor::new(isolation, None, true).and_then(Supervisor::serve)
-        }
+        (None, Some(isolation)) if first == POOL => prepare(isolation, may_close)
+            .and_then(|()| Supervisor::new(isolation, None, true))
+            .and_then(Supervisor::serve),
         (Some(deadline), Some(isolation)) if !argv.is_empty() => {
-            let supervisor = Supervisor::new(isolation, container.clone(), false);
+            let supervisor = prepare(isolation, may_close)
+                .and_then(|()| Supervisor::new(isolation, container.clone(), false));
             supervisor.and_then(|mut it| it.run(it.command(&argv), MonoInstant(deadline)).map(drop))
         }
         _ => {
@@ -70,14 +126,13 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
             if let Some(container) = container {
                 container.remove();
             }
-            let _ = writeln!(io::stderr(), "cannot supervise the command: {error}");
-            ExitCode::from(70)
+            cannot_supervise(&error)
         }
     }
 }
 
 /// Adopts the processes that the command leaves, and applies the isolation.
-fn prepare(isolation: Isolation) -> io::Result<()> {
+fn prepare(isolation: Isolation, may_close: fn(i32) -> bool) -> io::Result<()> {
     system::adopt_orphans()?;
     if isolation != Isolation::Shared {
         umask(Mode::RWXG | Mode::RWXO);
@@ -86,7 +141,7 @@ fn prepare(isolation: Isolation) -> io::Result<()> {
         let open: Vec<i32> = std::fs::read_dir(system::OPEN_FILES)?
             .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
             .collect();
-        for inherited in open.into_iter().filter(|fd| *fd > 2) {
+        for inherited in open.into_iter().filter(|fd| *fd > 2 && may_close(*fd)) {
             let _ = nix::unistd::close(inherited);
         }
     }
@@ -112,7 +167,6 @@ struct Supervisor {
 
 impl Supervisor {
     fn new(isolation: Isolation, container: Option<Container>, may_stay: bool) -> io::Result<Self> {
-        prepare(isolation)?;
         let socket = File::from(io::stdin().as_fd().try_clone_to_owned()?);
         let (mask, (events, received)) = (SigSet::thread_get_mask()?, channel());
         let control_group = container.is_none().then(ControlGroup::enter).flatten();
