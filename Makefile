@@ -60,7 +60,7 @@ portability: ## compile the crates and the command line for macOS, and the clien
 
 # The make of macOS runs each line in a shell of its own.
 test-crates: ## run the unit tests of the crates, which is what macOS and Windows can do
-	$(CARGO) test --locked --lib -p quorate-core -p quorate-leader-election -p quorate-work-queue -p quorate-scatter-gather $(if $(filter %-msvc,$(HOST)),,--all-features)
+	$(CARGO) test --locked --lib -p quorate-core -p quorate-leader-election -p quorate-work-queue -p quorate-scatter-gather $(if $(filter %-msvc,$(HOST)),,-p quorate-runner --all-features)
 
 images: ## build the container images and their bills of materials; needs docker
 	OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build

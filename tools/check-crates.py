@@ -187,7 +187,12 @@ def readmes(crates):
             runs.append(("test" if is_test else "run", f"--{'test' if is_test else 'bin'}={program}", "no_run" in flags))
         project = TARGET / "crates" / f"readme-{name}"
         write(project, files)
-        for command, target, needs_cluster in runs:
+        # A program that needs files is no doctest, but runs here after the commands that create them.
+        setups = [text for flags, text in code_blocks(UNPACKED / name / "README.md", "sh") if "setup" in flags]
+        for script in setups:
+            subprocess.run(["sh", "-ec", script], cwd=project, check=True)
+        for command, target, is_no_run in runs:
+            needs_cluster = is_no_run and not setups
             print(f"README: {'build' if needs_cluster else command} {target}", flush=True)
             cargo("build", target, cwd=project)
             if not needs_cluster:

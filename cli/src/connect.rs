@@ -2,6 +2,7 @@
 
 use crate::errors::{Failure, Outcome};
 use crate::{local, tunnel};
+use async_trait::async_trait;
 use clap::Args;
 use quorate_core::Error;
 use quorate_core::client::{self, Cluster};
@@ -10,7 +11,9 @@ use quorate_core::runtime::{Pattern, Settings};
 use quorate_leader_election::Election;
 use quorate_leader_election::server::store_of;
 use quorate_proto::cluster::GetResponse;
-use quorate_work_queue::{Blobs, Queue};
+use quorate_runner::{LocalHost, Runner, StoreFinder};
+use quorate_work_queue::{BlobError, Blobs, Queue};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
@@ -28,23 +31,58 @@ pub(crate) struct Target {
 pub(crate) struct Connection {
     pub(crate) queue: Queue,
     pub(crate) settings: Settings,
+    /// The local state, if the command uses that.
+    pub(crate) host: Option<LocalHost>,
+    store: Arc<dyn StoreFinder>,
+}
+
+/// The blob store of the settings, or else that of the servers.
+struct ClusterStore {
+    queue: Queue,
+    settings: Settings,
+    servers: client::Config,
     /// The blob store of the servers, once they have been asked for it.
     served: OnceCell<Option<Blobs>>,
 }
 
-impl Connection {
-    fn new(queue: Queue, settings: Settings) -> Self {
-        let served = OnceCell::new();
-        Self {
-            queue,
-            settings,
-            served,
-        }
+#[async_trait]
+impl StoreFinder for ClusterStore {
+    async fn writable(&self) -> Result<Option<Blobs>, quorate_runner::Error> {
+        Ok(self.or_served(blobs(&self.settings)?).await?)
     }
 
+    async fn existing(&self) -> Result<Option<Blobs>, quorate_runner::Error> {
+        Ok(self.or_served(existing_blobs(&self.settings)?).await?)
+    }
+}
+
+impl ClusterStore {
+    async fn or_served(&self, own: Option<Blobs>) -> Result<Option<Blobs>, Error> {
+        if own.is_some() {
+            return Ok(own);
+        }
+        let ask = || served_blobs(&self.queue, &self.servers);
+        Ok(self.served.get_or_try_init(ask).await?.clone())
+    }
+}
+
+impl Connection {
     /// Returns a connection to the cluster that the settings name.
     pub(crate) fn of_cluster(settings: Settings) -> Outcome<Self> {
-        Ok(Self::new(queue_of(&settings)?, settings))
+        let servers = settings.cluster()?;
+        let queue = Queue::connect_with(&servers).map_err(Failure::config)?;
+        let store = ClusterStore {
+            queue: queue.clone(),
+            settings: settings.clone(),
+            servers,
+            served: OnceCell::new(),
+        };
+        Ok(Self {
+            queue,
+            settings,
+            host: None,
+            store: Arc::new(store),
+        })
     }
 
     /// Returns a connection to the cluster of a context, whatever the flags and the environment say.
@@ -55,43 +93,57 @@ impl Connection {
 
     /// Opens the blob store of the settings for writing, or else returns that of the servers.
     pub(crate) async fn blobs(&self) -> Outcome<Option<Blobs>> {
-        self.or_served(blobs(&self.settings)?).await
+        Ok(self.store.writable().await?)
     }
 
     /// Like [`Self::blobs`], but creates no directory.
     pub(crate) async fn existing_blobs(&self) -> Outcome<Option<Blobs>> {
-        self.or_served(existing_blobs(&self.settings)?).await
+        Ok(self.store.existing().await?)
     }
 
     /// Like [`Self::existing_blobs`], but asks the servers only if there are files.
     pub(crate) async fn blobs_to_fetch(&self, has_files: bool) -> Outcome<Option<Blobs>> {
-        match has_files {
-            true => self.existing_blobs().await,
-            false => existing_blobs(&self.settings),
+        if has_files {
+            self.existing_blobs().await
+        } else {
+            Ok(existing_blobs(&self.settings)?)
         }
     }
 
-    async fn or_served(&self, own: Option<Blobs>) -> Outcome<Option<Blobs>> {
-        if own.is_some() {
-            return Ok(own);
+    /// Returns the runner of pipelines for the same queue and blob store.
+    pub(crate) fn runner(&self) -> Runner {
+        match &self.host {
+            Some(host) => Runner::on_host(host.clone()),
+            None => Runner::with_store(self.queue.clone(), Arc::clone(&self.store)),
         }
-        let config = self.settings.cluster()?;
-        let ask = || Box::pin(served_blobs(&self.queue, &config));
-        Ok(self.served.get_or_try_init(ask).await?.clone())
     }
 }
 
 impl Target {
     pub(crate) async fn connect(&self) -> Outcome<Connection> {
+        if self.local {
+            local::require()?;
+        }
+        self.connect_or_create().await
+    }
+
+    /// Like [`Self::connect`], but creates a missing local state.
+    pub(crate) async fn connect_or_create(&self) -> Outcome<Connection> {
         if !self.local {
             return Connection::of_cluster(settings(&self.client)?);
         }
         let mut settings = Settings::load_without_context(Pattern::WorkQueue, &self.client.values)?;
-        let queue = Box::pin(local::open()).await?;
-        settings.blobs = Some(BlobsUrl(local::file_url(&local::path("blobs")?)));
-        // This creates the store, which commands that only read expect to exist.
-        blobs(&settings)?;
-        Ok(Connection::new(queue, settings))
+        let host = LocalHost::open(local::DIR).await?;
+        settings.blobs = host
+            .blobs()
+            .root()
+            .map(|dir| BlobsUrl(local::file_url(dir)));
+        Ok(Connection {
+            queue: host.plain_queue().clone(),
+            settings,
+            store: Arc::new(Some(host.blobs().clone())),
+            host: Some(host),
+        })
     }
 
     pub(crate) async fn queue(&self) -> Outcome<Queue> {
@@ -130,15 +182,15 @@ pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
 }
 
 /// Opens the blob store for writing, if the settings name one.
-pub(crate) fn blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
+pub(crate) fn blobs(settings: &Settings) -> Result<Option<Blobs>, BlobError> {
     let open = |url: &BlobsUrl| Blobs::open_with(&url.0, |it| settings.blobs_variable(it));
-    Ok(settings.blobs.as_ref().map(open).transpose()?)
+    settings.blobs.as_ref().map(open).transpose()
 }
 
 /// Opens the blob store without creating it, if the settings name one.
-pub(crate) fn existing_blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
+pub(crate) fn existing_blobs(settings: &Settings) -> Result<Option<Blobs>, BlobError> {
     let open = |url: &BlobsUrl| Blobs::open_existing_with(&url.0, |it| settings.blobs_variable(it));
-    Ok(settings.blobs.as_ref().map(open).transpose()?)
+    settings.blobs.as_ref().map(open).transpose()
 }
 
 /// Returns the blob store of the servers, if they have one.

@@ -31,7 +31,7 @@ mod view;
 
 use clap::CommandFactory as _;
 use quorate_core::output::Destination;
-use quorate_core::{supervisor, text};
+use quorate_core::text;
 use quorate_work_queue::server::PROGRAM;
 use std::ffi::OsString;
 use std::path::Path;
@@ -54,9 +54,7 @@ pub mod parsers {
 #[doc(hidden)]
 pub fn main() -> ExitCode {
     // Workers, `election exec` and the adapters start this program again as the supervisor of a command.
-    if let Some(exit) = supervisor::run_if_supervisor() {
-        return exit;
-    }
+    quorate_runner::init();
     quorate_work_queue::BackupBucket::enable();
     if is_container_of_image(std::env::args_os()) {
         return PROGRAM.main();

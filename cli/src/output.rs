@@ -9,6 +9,7 @@ use crate::table::Table;
 use clap::ValueEnum;
 use quorate_core::output::Destination;
 use quorate_core::text::printable;
+use quorate_runner::{EventKind, Events};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -137,6 +138,27 @@ impl Output {
             ));
         }
         Ok(())
+    }
+
+    /// Returns the receiver that prints the events of the runner. Only a terminal shows progress. A script gets the others too,
+    /// because it may expect a new run.
+    pub(crate) fn events(self) -> Events {
+        Events::new(move |event| {
+            let mut text = self.adviser.foreign(event.message());
+            for hint in event.hints() {
+                text = self.adviser.remark(&text, hint);
+            }
+            match event.kind() {
+                EventKind::Progress if !self.notes => {}
+                EventKind::Warning => self.warn(text),
+                _ => Destination::Stderr.line(text),
+            }
+        })
+    }
+
+    /// Prints a warning, also if stderr is no terminal. It never blocks.
+    pub(crate) fn warn(self, text: impl std::fmt::Display) {
+        Destination::Stderr.line(printable(&format!("warning: {text}")));
     }
 
     /// Prints a note if stderr is a terminal.

@@ -84,6 +84,28 @@ impl Error {
         Self::config(format!("{}: {error}", path.display()))
     }
 
+    /// Creates the error for a request that has failed because of a file or a setting of this host.
+    pub(crate) fn of_setup(details: QueueError) -> Self {
+        let kind = ErrorKind::Config;
+        Self { kind, details }
+    }
+
+    /// Creates the error for a request that the queue would refuse because of an argument.
+    pub(crate) fn of_usage(details: QueueError) -> Self {
+        let kind = ErrorKind::Usage;
+        Self { kind, details }
+    }
+
+    /// Converts an error that the runner has found by itself, for a caller that handles only those of the queue.
+    pub(crate) fn into_invalid_request(self) -> QueueError {
+        self.details
+    }
+
+    pub(crate) fn with_reason(mut self, reason: Reason) -> Self {
+        self.details = self.details.with_reason(reason);
+        self
+    }
+
     pub(crate) fn with_hint(mut self, hint: Hint) -> Self {
         self.details = self.details.with_hint(hint);
         self

@@ -1,22 +1,43 @@
 #![doc = include_str!("../README.md")]
 
+mod builder;
+mod edition1;
 mod error;
+mod event;
+mod hashes;
+mod runner;
+mod watch;
 
 // Only the programs and tests of Quorate use these modules. They can change in any version.
 #[doc(hidden)]
 pub mod agent;
 #[doc(hidden)]
+pub mod choice;
+#[doc(hidden)]
 pub mod definition;
 #[doc(hidden)]
-pub mod hashes;
-#[doc(hidden)]
 pub mod inputs;
-#[cfg(feature = "local")]
 #[doc(hidden)]
 pub mod local;
 #[doc(hidden)]
 pub mod results;
 #[doc(hidden)]
 pub mod run;
+#[doc(hidden)]
+pub mod watch_dir;
 
+#[doc(hidden)]
+pub use event::Events;
+#[doc(hidden)]
+pub use runner::StoreFinder;
+
+#[doc(inline)]
+pub use agent::init;
+pub use builder::{Run, RunBuilder, Summary};
 pub use error::{Error, ErrorKind};
+pub use event::{Event, EventKind};
+pub use hashes::FileHash;
+#[doc(inline)]
+pub use local::LocalHost;
+pub use quorate_core::error::{Hint, Reason};
+pub use runner::Runner;

@@ -1,4 +1,4 @@
-//! Checks that each layer of `core`, of the work queue and of the command line imports only the layers below it.
+//! Checks that each layer of `core`, of the work queue, of the runner and of the command line imports only the layers below it.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +41,20 @@ const WORK_QUEUE: &[&[&str]] = &[
     &["bin"],
 ];
 
+/// The modules of `runner/src`, in the same form.
+const RUNNER: &[&[&str]] = &[
+    &["error", "event"],
+    &["hashes"],
+    &["agent", "inputs"],
+    &["local"],
+    &["runner"],
+    &["definition"],
+    // Edition 1 has its own version of a step in each of the others.
+    &["choice", "results", "run", "edition1"],
+    &["watch", "watch_dir"],
+    &["builder"],
+];
+
 /// The modules of `cli/src`, in the same form.
 const CLI: &[&[&str]] = &[
     &["errors", "parse", "table"],
@@ -50,11 +64,9 @@ const CLI: &[&[&str]] = &[
         "adapter",
         "backup_source",
         "confirm",
-        "download",
         "pid1",
         "rest",
         "source",
-        "submit",
     ],
     &["tunnel"],
     &["connect", "local"],
@@ -79,7 +91,7 @@ fn exports(lib: &str) -> Vec<(&str, &str)> {
 
 /// Returns the first segment of each path that starts at the root of the crate. `depth` is the number of modules between the
 /// root and the code, including its own.
-fn imports(code: &str, depth: usize) -> Vec<String> {
+pub(crate) fn imports(code: &str, depth: usize) -> Vec<String> {
     let lines = code.lines().map(|line| line.split("//").next().unwrap());
     let code = lines.collect::<String>();
     let code = code.replace(&"super::".repeat(depth), "crate::");
@@ -122,6 +134,11 @@ fn a_layer_of_core_imports_only_lower_layers() {
 #[test]
 fn a_layer_of_the_work_queue_imports_only_lower_layers() {
     check("work-queue/src", WORK_QUEUE, &[]);
+}
+
+#[test]
+fn a_layer_of_the_runner_imports_only_lower_layers() {
+    check("runner/src", RUNNER, &[]);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
-use crate::local;
 use crate::output::Output;
 use crate::parse::{self, OrOff, or_off};
 use crate::view::Cleanup;
@@ -77,11 +76,11 @@ impl Blobs {
                 client.configure_blobs(settings).await?;
                 output.print(&client.blob_store().await.map_err(Error::after_execution)?)
             }
-            Command::Gc { dry_run } if self.target.local && !dry_run => {
-                let usage = Box::pin(local::collect(&to)).await?;
-                output.print(&Cleanup { usage, dry_run })
-            }
             Command::Gc { dry_run } => {
+                if let Some(host) = to.host.as_ref().filter(|_| !dry_run) {
+                    let usage = host.clean_up().await?;
+                    return output.print(&Cleanup { usage, dry_run });
+                }
                 let missing = || {
                     let hint = Hint::setting(
                         "set --blobs or",

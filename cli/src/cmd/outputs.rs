@@ -4,7 +4,6 @@ use crate::advice::Adviser;
 use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
-use crate::pipeline::copy::write_missing;
 use crate::table::Table;
 use bytes::Bytes;
 use clap::Args;
@@ -113,7 +112,7 @@ impl Outputs {
                 planned.push((path, content));
             }
         }
-        write_missing(&self.to, planned, store.as_ref()).await?;
+        download::write_missing(&self.to, planned, store.as_ref()).await?;
         output.print(&WrittenFiles { files: written })?;
         match missing.first() {
             None => Ok(()),

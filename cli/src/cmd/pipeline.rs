@@ -7,17 +7,17 @@ use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::output::Output;
 use crate::pipeline::clean::Clean;
-use crate::pipeline::definition::{self, Definition};
+use crate::pipeline::options::Resume;
 use crate::pipeline::results::Results;
-use crate::pipeline::resume::Resume;
-use crate::pipeline::start::Start;
+use crate::pipeline::start::{Start, spec_of};
 use crate::pipeline::watch::{Mode, WatchOptions};
 use crate::pipeline::{graph, image_env, workers};
 use crate::runtime::block_on;
 use crate::view::{List, Page, RunReport, nodes};
 use clap::{Args, Subcommand};
 use quorate_runner::agent::{self, Images, JobExecutor, OwnImage};
-use quorate_runner::results::download::warn;
+use quorate_runner::choice;
+use quorate_runner::definition::{self, Definition};
 use quorate_runner::run::stale;
 use quorate_work_queue::{Error, Name, Run, RunId, Stage};
 use std::path::{Path, PathBuf};
@@ -251,32 +251,24 @@ impl Pipeline {
                 }
             }
             Command::Show(WithClient { args, client }) => block_on(async {
-                let Definition { name, spec, .. } = Definition::of(&args.pipeline)?;
-                let spec = match spec {
-                    Some(spec) => spec,
-                    None => {
-                        client
-                            .queue()
-                            .await?
-                            .pipeline(name.as_str(), None)
-                            .await?
-                            .spec
-                    }
-                };
+                let definition = Definition::of(&args.pipeline)?;
+                let spec = spec_of(&definition, &client).await?;
                 if !args.svg {
                     return output.print(&spec);
                 }
-                let svg = graph::svg(name.as_str(), &nodes(&spec));
+                let svg = graph::svg(definition.name.as_str(), &nodes(&spec));
                 output.print_text(&svg, &serde_json::json!({"svg": svg}))
             }),
             Command::Apply(WithClient { args, client }) => block_on(async {
                 let definition = Definition::from_file(&args.file)?;
                 if let Some(spec) = &definition.spec {
-                    stale::warn_of_undeclared_files(spec, &definition.dir, &[]);
+                    stale::warn_of_undeclared_files(spec, &definition.dir, &[], &output.events());
                 }
-                let to = client.connect().await?;
-                let definition = definition.with_files(client.local).await?;
-                output.print(&definition.apply_to(&to).await?)
+                let runner = client.connect().await?.runner();
+                let definition = definition
+                    .with_files(Some(&runner), &output.events())
+                    .await?;
+                output.print(&definition.apply_to(&runner).await?)
             }),
             Command::List(client) => {
                 block_on(async { output.print(&List(client.queue().await?.pipelines().await?)) })
@@ -294,10 +286,10 @@ impl Pipeline {
                 );
                 confirm(output, args.yes, &question)?;
                 to.queue.delete_pipeline(name.as_str()).await?;
-                if client.local
-                    && let Err(failure) = Box::pin(local::collect(&to)).await
+                if let Some(host) = &to.host
+                    && let Err(failure) = host.clean_up().await
                 {
-                    warn(format!("cannot delete the unused files: {failure}"));
+                    output.warn(format!("cannot delete the unused files: {failure}"));
                 }
                 output.deleted(name.as_str())
             }),
@@ -329,8 +321,15 @@ impl Pipeline {
             }),
             Command::Retry { run, resume } => block_on(async {
                 let definition = Definition::of(&run.args.pipeline)?;
-                let (is_local, (to, run)) = (run.client.local, run.open().await?);
-                Box::pin(resume.retry(&to, definition, &run, is_local)).await?;
+                let (to, run) = run.open().await?;
+                choice::retry(
+                    &to.runner(),
+                    definition,
+                    &run,
+                    &resume.options(),
+                    &output.events(),
+                )
+                .await?;
                 output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
             Command::Cancel(run) => block_on(async {
@@ -369,7 +368,7 @@ impl Work {
             task,
             output,
             async |queue, mut config, shutdown| {
-                stale::warn_of_undeclared_files(&spec, dir, &config.env);
+                stale::warn_of_undeclared_files(&spec, dir, &config.env, &output.events());
                 if !self.shard.is_empty() {
                     let shards = Vec::from_iter(self.shard.iter().map(u32::to_string));
                     config.provides = config

@@ -140,7 +140,10 @@ impl Submit {
         }
         self.queue()?;
         let jobs = self.jobs()?;
-        let items = self.source()?.items().map_err(Failure::usage)?;
+        let items = self
+            .source()?
+            .items(&output.events())
+            .map_err(Failure::usage)?;
         let settings = connect::settings(&self.client)?;
         block_on(async {
             let to = connect::Connection::of_cluster(settings)?;

@@ -4,17 +4,18 @@ use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::local;
 use crate::parse;
-use crate::pipeline::definition::Definition;
-use crate::pipeline::items::ItemOptions;
-use crate::pipeline::watcher::Watcher;
+use crate::pipeline::options::ItemOptions;
 use crate::runtime::{Readiness, until_signal};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::retry::Backoff;
 use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{Settings, Shutdown, telemetry};
+use quorate_runner::Events;
+use quorate_runner::definition::Definition;
 use quorate_runner::inputs::pattern::PathFilter;
 use quorate_runner::inputs::upload::require_store;
+use quorate_runner::watch_dir::Watcher;
 use quorate_work_queue::{Blobs, Kind, Queue};
 use std::time::Duration;
 
@@ -86,7 +87,7 @@ impl WatchDir {
             None => Box::pin(wait_for_store(&queue, &settings)).await?,
         };
         let queue = queue.blobs(store.clone());
-        let definition = definition.with_files(false).await?;
+        let definition = definition.with_files(None, &Events::ignored()).await?;
         let mut backoff = Backoff::default();
         while let Err(error) = definition.apply(&queue, Some(&store)).await {
             if error.outcome == Kind::Rejected {
@@ -106,9 +107,8 @@ impl WatchDir {
             interval: self.interval,
             settle: self.settle,
             window: self.dedupe_window,
-            status,
         };
-        watcher.run().await;
+        watcher.run(|problem| status.set(problem)).await;
         Ok(())
     }
 }

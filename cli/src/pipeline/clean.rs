@@ -1,13 +1,11 @@
 //! `quorate pipeline clean`: frees the space of the cache and of the final runs.
 
-use super::definition::Definition;
 use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
-use crate::local;
 use crate::output::Output;
 use crate::view::Cleaned;
 use clap::Args;
-use quorate_runner::results::download::warn;
+use quorate_runner::definition::Definition;
 use quorate_work_queue::{BlobUsage, Code, Error};
 
 #[derive(Debug, Args)]
@@ -27,10 +25,12 @@ impl Clean {
             ));
         }
         let to = target.connect().await?;
-        let pipelines = match &named {
-            Some(definition) => vec![definition.name.clone()],
-            None => Vec::from_iter(local::pipelines(&to.queue).await?),
-        };
+        let mut pipelines = Vec::new();
+        if let Some(definition) = &named {
+            pipelines.push(definition.name.clone());
+        } else if let Some(host) = &to.host {
+            pipelines.extend(host.pipelines().await?);
+        }
         for name in &pipelines {
             match to.queue.clean_pipeline(name.as_str()).await {
                 // The last run of a deleted pipeline has just expired.
@@ -38,10 +38,10 @@ impl Clean {
                 cleaned => cleaned?,
             }
         }
-        let usage = match target.local {
-            true => Some(local::collect(&to).await?),
-            false => collect(&to).await.unwrap_or_else(|failure| {
-                warn(format!("cannot delete the unused files: {failure}"));
+        let usage = match &to.host {
+            Some(host) => Some(host.clean_up().await?),
+            None => collect(&to).await.unwrap_or_else(|failure| {
+                output.warn(format!("cannot delete the unused files: {failure}"));
                 None
             }),
         };

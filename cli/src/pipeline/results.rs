@@ -1,12 +1,13 @@
 //! `quorate pipeline results`: prints the items that have left a run, or copies them to a directory.
 
-use super::copy::CopyOptions;
+use super::options::CopyOptions;
 use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, write_out};
 use crate::view::List;
 use clap::Args;
 use futures::TryStreamExt as _;
+use quorate_runner::results::WrittenFile;
 use quorate_work_queue::{ItemView, Run, RunState};
 use serde_json::json;
 
@@ -26,8 +27,12 @@ impl Results {
     pub(crate) async fn run(&self, to: &Connection, run: &Run, output: Output) -> Outcome {
         let state = run.view().await?.state;
         let items = || run.results().try_collect::<Vec<ItemView>>();
-        if self.copy.to.is_some() {
-            let files = self.copy.deliver(to, run, None, output).await?;
+        if let Some(destination) = self.copy.destination() {
+            let files = destination
+                .deliver(&to.runner(), run, None, &output.events())
+                .await?;
+            let document = |file: &WrittenFile| json!({"path": file.path.to_string_lossy(), "index": file.index});
+            let files: Vec<_> = files.iter().map(document).collect();
             output.print_document(&json!({"files": files}))?;
         } else if self.lines {
             items()

@@ -13,7 +13,8 @@ use lack::Reports;
 use quorate_core::error::Hint;
 use quorate_core::legacy::{Lack, lack_in};
 use quorate_core::text::on_one_line;
-use quorate_runner::inputs::origin::input_of;
+use quorate_runner::choice::is_stuck;
+use quorate_runner::inputs::input_of;
 use quorate_work_queue::{
     AttemptOutcome, JobFilter, JobId, JobView, Name, Queue, Run, RunId, RunState, RunView,
     StageInfo, StageView, State,
@@ -155,12 +156,6 @@ impl WatchOptions {
             None => outcome.map(|()| None),
         }
     }
-}
-
-/// Whether only dead jobs are left.
-pub(super) fn is_stuck(view: &RunView) -> bool {
-    let is_idle = view.stages.iter().all(|it| it.counts.unfinished() == 0);
-    view.state == RunState::Held && !view.open && is_idle
 }
 
 /// The lines that show a run in a log.

@@ -6,7 +6,7 @@ use super::{Item, details};
 use crate::advice::Adviser;
 use crate::output::Render;
 use crate::table::{Fit, Table};
-use quorate_runner::inputs::origin::input_of;
+use quorate_runner::inputs::input_of;
 use quorate_work_queue::machine::{
     Attempt, AttemptOutcome, Dependency, EventKind, JobView, Progress, QueueEvent, State,
 };

@@ -7,7 +7,7 @@ use crate::output::{Document, Render};
 use crate::pipeline::graph::{self, Node};
 use crate::table::Table;
 use quorate_core::text::count;
-use quorate_runner::inputs::origin::input_of;
+use quorate_runner::inputs::input_of;
 use quorate_work_queue::graph::notes;
 use quorate_work_queue::{
     ItemView, JobId, JobView, PipelineSpec, PipelineView, Queue, RunView, Stage, StageKind,

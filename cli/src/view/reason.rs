@@ -8,7 +8,7 @@ use crate::output::Document;
 use crate::table::{Fit, Table};
 use quorate_core::error::Hint;
 use quorate_core::text::count;
-use quorate_runner::inputs::origin::input_of;
+use quorate_runner::inputs::input_of;
 use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{
     BatchState, BatchView, BlobStoreView, JobView, Name, QueueView, Rule, RunState, RunView,

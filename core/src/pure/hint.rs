@@ -24,6 +24,12 @@ macro_rules! reasons {
 }
 
 reasons! {
+    /// A run cannot be completed, because only dead jobs are left. Only `quorate-runner` reports it.
+    DeadJobs "dead_jobs";
+    /// Another process has the directory of a local state open. Only `quorate-runner` reports it.
+    InUse "in_use";
+    /// A run has files, but its client has no blob store. Only `quorate-runner` reports it.
+    NoBlobStore "no_blob_store";
     /// The server has no such route or method, because it is older than the client, or belongs to another pattern.
     NoSuchRoute "no_such_route";
     /// The store of an election has not responded in time.

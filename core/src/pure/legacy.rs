@@ -12,6 +12,8 @@ use crate::error::Reason;
 
 /// Begins the stored error of an attempt whose job has never reached its worker.
 pub const NOT_DELIVERED: &str = "not delivered to the worker: ";
+/// Begins the stored error of a command that exits with code 65. Its cause follows after a colon and a space.
+pub const NO_ATTEMPT_CAN_SUCCEED: &str = "the command reported that no attempt can succeed";
 /// Begins the reason of a queue from which no worker requests jobs.
 const NO_WORKER: &str = "no worker has ";
 /// Begins the reason of a queue whose workers lack a resource.
@@ -40,6 +42,13 @@ pub fn reason_in(message: &str) -> Option<Reason> {
 /// Whether the stored error of an attempt says that the job has never reached its worker.
 pub fn is_not_delivered(error: &str) -> bool {
     error.starts_with(NOT_DELIVERED)
+}
+
+/// Returns the cause in the stored error of a command that has exited with code 65, or the whole error if it names none. A job
+/// without its attempts has no other trace of that code.
+pub fn refusal_in(error: &str) -> Option<&str> {
+    let cause = error.strip_prefix(NO_ATTEMPT_CAN_SUCCEED)?;
+    Some(cause.strip_prefix(": ").unwrap_or(error))
 }
 
 /// What keeps the jobs of a queue from running until someone changes its workers.

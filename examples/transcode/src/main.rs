@@ -6,7 +6,6 @@ use anyhow::{Context as _, bail};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use quorate_core::runtime::help;
 use quorate_core::signals::EndSignals;
-use quorate_runner::agent::supervisor;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -99,9 +98,7 @@ enum Command {
 
 fn main() -> ExitCode {
     // If a program with a worker agent uses this binary, the agent supervises its commands with it.
-    if let Some(code) = supervisor::run_if_supervisor() {
-        return code;
-    }
+    quorate_runner::init();
     let matches = help::parse_or_exit(Cli::command, transcode::help::pages);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match execute(cli.command) {
@@ -120,7 +117,7 @@ fn main() -> ExitCode {
 fn execute(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Tether { parent, program } => Err(tether::become_program(parent, &program)),
-        Command::Serve => Ok(quorate_work_queue::server::PROGRAM.main()),
+        Command::Serve => Ok(demo::serve()),
         Command::Work(worker) => worker.run().map(|()| ExitCode::SUCCESS),
         #[cfg(feature = "inspect")]
         Command::Inspection(command) => command.execute(),

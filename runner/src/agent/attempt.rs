@@ -35,8 +35,6 @@ use tokio_util::sync::CancellationToken;
 const EXIT_RETRY: i32 = 75;
 /// Exit code of a command for which no attempt can succeed (EX_DATAERR of sysexits.h).
 const EXIT_DEAD: i32 = 65;
-/// The error of a command that exits with code 65. Its cause follows after a colon and a space.
-pub const EXIT_DEAD_ERROR: &str = "the command reported that no attempt can succeed";
 
 /// Interval at which the progress file is read.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
@@ -427,7 +425,7 @@ fn is_by_end_signal(exit: Exit) -> bool {
 fn failed(exit: Exit, fault: Option<Failure>, process: &Process) -> Failure {
     let error = match exit {
         Exit::Code(EXIT_RETRY) => "the command requested a later attempt (exit code 75)".to_owned(),
-        Exit::Code(EXIT_DEAD) => EXIT_DEAD_ERROR.to_owned(),
+        Exit::Code(EXIT_DEAD) => quorate_core::legacy::NO_ATTEMPT_CAN_SUCCEED.to_owned(),
         Exit::Code(code) => format!("the command exited with code {code}"),
         Exit::Signal(signal) => format!("the command was killed by signal {signal}"),
     };

@@ -66,8 +66,8 @@ pub struct Config {
     pub grace: Duration,
     /// How the agent displays its jobs.
     pub display: DisplayMode,
-    /// Command that starts the supervisor. `None` starts the `quorate-exec` of this version next to the current program, or
-    /// else the current program.
+    /// Command that starts the supervisor. `None` starts `quorate-exec` or the current program, as [`init`](super::init)
+    /// describes.
     pub helper: Option<Helper>,
     /// The channel on which the agent reports whether it is connected to its queue.
     pub status: watch::Sender<ClusterInfo>,

@@ -47,6 +47,13 @@ pub enum StartError {
         "cannot start the supervisor of commands, because the path of this program is unknown: {0}"
     )]
     Helper(io::Error),
+    /// This program has not called [`init`](super::init), and there is no `quorate-exec`.
+    #[error(
+        "commands need a supervisor; call quorate_runner::init() first in main, or install quorate-exec {} next to this program or in \
+         PATH, with `cargo install quorate-work-queue --features agent --bin quorate-exec`",
+        env!("CARGO_PKG_VERSION")
+    )]
+    NoSupervisor,
     /// Commands cannot run as the configured user.
     #[error(
         "this process cannot run commands as another user; start it as root, with the capabilities CHOWN, DAC_OVERRIDE, \

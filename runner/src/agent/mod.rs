@@ -67,14 +67,14 @@ mod streams;
 mod user;
 mod workdir;
 
-#[doc(hidden)]
-pub use attempt::EXIT_DEAD_ERROR;
 pub use checkpoint::restore_checkpoint;
 pub use config::{Config, JobExecutor, StdoutUse};
 pub use display::DisplayMode;
 pub use error::StartError;
 pub use files::{is_flattened, output_names, output_paths};
 pub use forecast::{Forecast, StageForecast};
+pub(crate) use helper::check_supervisor;
+pub use helper::init;
 #[doc(hidden)]
 pub use image::{Images, OwnImage, pinned_digest};
 pub use output::OutputObserver;
@@ -83,6 +83,7 @@ pub use pipeline::{run_stages, run_stages_in};
 #[doc(hidden)]
 pub use progress::parse::Parser as ProgressParser;
 pub use quorate_core::supervisor::{self, Helper};
+pub(crate) use scripts::has_extension as has_script_extension;
 pub use scripts::{script_paths, undeclared_files};
 pub use user::User;
 

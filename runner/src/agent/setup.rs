@@ -45,7 +45,7 @@ impl Setup {
         full.extend_from_slice(args);
         let helper = match &config.helper {
             Some(helper) => helper.clone(),
-            None => super::helper::find().map_err(StartError::Helper)?,
+            None => super::helper::find()?,
         };
         if config.user.is_some() && !User::is_permitted() {
             return Err(StartError::User);

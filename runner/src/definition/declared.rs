@@ -1,7 +1,8 @@
 //! The files that stages declare. They are hashed first, and uploaded only if the stored pipeline lacks their content.
 
 use crate::error::{Error, Result};
-use crate::hashes::cache::{Memo, changed};
+use crate::event::Events;
+use crate::hashes::{HashCache, changed};
 use crate::inputs::upload::require_store;
 use quorate_work_queue::{Blob, Blobs, Error as QueueError, PipelineSpec, Queue, limits};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,12 @@ use std::path::Path;
 const ENTRIES_MAX: usize = 10_000;
 
 /// Fills in the `stored_files` of each stage from the files below `dir`. Their URIs are not valid before [`upload`].
-pub async fn hash(spec: &mut PipelineSpec, dir: &Path, memo: &mut Memo) -> Result<()> {
+pub(crate) async fn hash(
+    spec: &mut PipelineSpec,
+    dir: &Path,
+    hashes: &HashCache,
+    events: &Events,
+) -> Result<()> {
     let (mut lists, mut room) = (Vec::new(), limits::DECLARED_FILES_MAX);
     for stage in &spec.stages {
         let mut names = BTreeSet::new();
@@ -25,7 +31,7 @@ pub async fn hash(spec: &mut PipelineSpec, dir: &Path, memo: &mut Memo) -> Resul
     for (stage, names) in spec.stages.iter_mut().zip(lists) {
         let paths = names.iter().map(|it| std::path::absolute(dir.join(it)));
         let paths = paths.collect::<Result<Vec<_>, _>>();
-        let blobs = memo.hash(&paths.map_err(Error::config)?).await?;
+        let blobs = hashes.hash(&paths.map_err(Error::config)?, events).await?;
         stage.stored_files = names.into_iter().zip(blobs).collect();
     }
     Ok(())
@@ -81,14 +87,14 @@ fn list(
 }
 
 /// Gives each hashed file its copy in the `stored` definition, or a new one. So unchanged files make no new version.
-pub async fn upload(
+pub(crate) async fn upload(
     (queue, store): (&Queue, Option<&Blobs>),
     (spec, dir): (&mut PipelineSpec, &Path),
     stored: Option<&PipelineSpec>,
 ) -> Result<(), QueueError> {
     let old_stages = stored.map_or(&[][..], |it| &it.stages[..]);
     let mut copies = BTreeMap::<String, Blob>::new();
-    let invalid = |failure: Error| QueueError::invalid(failure.message());
+    let invalid = Error::into_invalid_request;
     for stage in &mut spec.stages {
         let old = old_stages.iter().find(|it| it.name == stage.name);
         for (name, file) in &mut stage.stored_files {

@@ -1,81 +1,137 @@
-//! Remembers the hashes of local files, and their copies in the blob store, so that a command reads only the files that have changed.
-//!
-//! The memo only saves time. If it is missing, damaged or cannot be written, the files are read again.
+//! Remembers the hashes of local files, and their copies in the blob store, so that only changed files are read and uploaded.
 
+use super::memo_file::{self, Entries, Entry};
+use super::stamp::{COARSE_TICK, Stamp, sha256};
 use crate::error::{Error, Result};
-use crate::hashes::stamp::{Stamp, sha256};
-use crate::inputs::items::key;
-use crate::local;
+use crate::event::{Event, Events};
 use futures::{StreamExt as _, stream};
-use quorate_core::output::Destination;
+use quorate_core::lock;
 use quorate_work_queue::Blob;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
-use tokio::time::{Instant, timeout_at};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// Maximum number of files that the memo keeps in addition to those of this command. Each command reads all of them.
-const OTHERS_MAX: usize = 50_000;
-/// The limit on the size of the memo, which is enough for about a million files.
-const BYTES_MAX: usize = 512 << 20;
 /// The number of files that are read at the same time. More would make a hard disk seek.
 const READS_MAX: usize = 4;
 /// The time between two saves while files are hashed, which limits the work that an interruption loses.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
-/// The memo of the current directory. Dropping it saves it.
-pub struct Memo {
+/// The hashes of files by their paths. The default is only in memory. Dropping any other saves it.
+#[derive(Default)]
+pub(crate) struct HashCache {
     /// `None` if it is not saved.
     file: Option<PathBuf>,
     /// The files below this directory have relative names, so that it can be renamed.
     base: PathBuf,
-    entries: BTreeMap<String, Entry>,
-    is_changed: bool,
+    entries: Mutex<Entries>,
+    is_changed: AtomicBool,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Entry {
-    /// `None` if a later change could have the same stamp.
-    stamp: Option<Stamp>,
-    sha256: Arc<str>,
-    /// The name of the last copy of this content.
-    copy: Option<Arc<str>>,
-    /// When the file was read, in seconds since 1970.
-    read_s: u64,
-    #[serde(skip)]
-    is_used: bool,
-}
-
-impl Memo {
-    pub fn load(is_local: bool) -> Self {
-        let current = std::env::current_dir().unwrap_or_default();
-        match is_local {
-            true => Self::at(
-                std::path::absolute(Path::new(local::DIR).join("hashes")).ok(),
-                current,
-            ),
-            false => Self::at(in_user_cache(&current), PathBuf::new()),
+impl HashCache {
+    /// Loads the cache of a local state with this absolute path, or else that of the current directory for runs on clusters.
+    pub(crate) fn load(local_dir: Option<&Path>) -> Self {
+        if let Some(dir) = local_dir {
+            let project = dir.parent().unwrap_or(dir);
+            return Self::at(Some(dir.join("hashes")), project.to_owned());
         }
+        let current = std::env::current_dir().unwrap_or_default();
+        Self::at(memo_file::in_user_cache(&current), PathBuf::new())
     }
 
     fn at(file: Option<PathBuf>, base: PathBuf) -> Self {
+        let entries = file.as_deref().and_then(memo_file::read);
         Self {
-            entries: file.as_deref().and_then(read).unwrap_or_default(),
             file,
             base,
-            is_changed: false,
+            entries: Mutex::new(entries.unwrap_or_default()),
+            is_changed: AtomicBool::new(false),
         }
     }
 
-    pub fn read_only(mut self) -> Self {
+    pub(crate) fn read_only(mut self) -> Self {
         self.file = None;
         self
+    }
+
+    /// Returns the hash of a file with this stamp, and may block the thread. The caller finds out whether the file changes meanwhile.
+    pub(crate) fn hash_blocking(&self, path: &Path, stamp: Stamp) -> io::Result<Arc<str>> {
+        if let Some(hash) = self.known(path, stamp) {
+            return Ok(hash);
+        }
+        let entry = read(path, stamp, self.first_seen(path, stamp))?;
+        Ok(self.insert(path, entry))
+    }
+
+    /// Returns the size and the hash of the file at each absolute path, with the name of the file in place of a URI.
+    pub(crate) async fn hash(&self, paths: &[PathBuf], events: &Events) -> Result<Vec<Blob>> {
+        let mut blobs = Vec::new();
+        let mut unknown = Vec::new();
+        for (index, path) in paths.iter().enumerate() {
+            let stamp = stamp_of(path)?;
+            let known = self.known(path, stamp);
+            if known.is_none() {
+                unknown.push((index, path.clone(), stamp, self.first_seen(path, stamp)));
+            }
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            blobs.push(Blob {
+                uri: name.into(),
+                sha256: known.unwrap_or_default(),
+                size: stamp.size,
+            });
+        }
+
+        let total = unknown.len();
+        let reads = stream::iter(unknown).map(|(index, path, stamp, seen)| {
+            tokio::task::spawn_blocking(move || (index, read_unchanged(&path, stamp, seen)))
+        });
+        let mut reads = reads.buffer_unordered(READS_MAX);
+        let mut done = 0;
+        let mut next_save = Instant::now() + SAVE_EVERY;
+        while done < total {
+            if let Ok(Some(ended)) = tokio::time::timeout_at(next_save.into(), reads.next()).await {
+                let (index, entry) = ended.map_err(Error::temporary)?;
+                blobs[index].sha256 = self.insert(&paths[index], entry?);
+                done += 1;
+            }
+            if Instant::now() >= next_save {
+                self.save();
+                next_save = Instant::now() + SAVE_EVERY;
+                let text = format!("hashing new and changed files: {done} of {total}");
+                events.send(Event::progress(text));
+            }
+        }
+        self.save();
+        Ok(blobs)
+    }
+
+    /// Returns the name of the last copy of a hashed file. It may be deleted, or belong to another cluster.
+    pub(crate) fn copy_of(&self, path: &Path) -> Option<Arc<str>> {
+        lock(&self.entries).get(&self.name(path))?.copy.clone()
+    }
+
+    pub(crate) fn set_copy(&self, path: &Path, copy: &Blob) {
+        if let Some(entry) = lock(&self.entries).get_mut(&self.name(path))
+            && entry.copy.as_ref() != Some(&copy.uri)
+        {
+            entry.copy = Some(copy.uri.clone());
+            self.is_changed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn forget(&self, path: &Path) {
+        if lock(&self.entries).remove(&self.name(path)).is_some() {
+            self.is_changed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn save(&self) {
+        if self.is_changed.swap(false, Ordering::Relaxed)
+            && let Some(file) = &self.file
+        {
+            let _best_effort = memo_file::write(file, &lock(&self.entries));
+        }
     }
 
     fn name(&self, path: &Path) -> String {
@@ -83,196 +139,122 @@ impl Memo {
         name.to_string_lossy().into_owned()
     }
 
-    /// Returns the size and the hash of the file at each absolute path, with the name of the file in place of a URI.
-    pub async fn hash(&mut self, paths: &[PathBuf]) -> Result<Vec<Blob>> {
-        let (mut blobs, mut unknown) = (Vec::new(), Vec::new());
-        for (index, path) in paths.iter().enumerate() {
-            let stamp = Stamp::of(&path.metadata().map_err(|it| Error::file(path, it))?);
-            let name = self.name(path);
-            let sha256 = match self.entries.get_mut(&name) {
-                Some(entry) if entry.stamp == Some(stamp) => {
-                    entry.is_used = true;
-                    entry.sha256.clone()
-                }
-                _ => {
-                    unknown.push((index, stamp));
-                    Arc::default()
-                }
-            };
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let (uri, size) = (name.into(), stamp.size);
-            blobs.push(Blob { uri, sha256, size });
-        }
-        let (total, mut done, mut due) = (unknown.len(), 0, Instant::now() + SAVE_EVERY);
-        let reads = stream::iter(unknown).map(|(index, stamp)| {
-            let path = paths[index].clone();
-            tokio::task::spawn_blocking(move || (index, examine(&path, stamp)))
-        });
-        let mut reads = reads.buffer_unordered(READS_MAX);
-        while done < total {
-            if let Ok(Some(ended)) = timeout_at(due, reads.next()).await {
-                let (index, entry) = ended.map_err(Error::temporary)?;
-                let entry = entry?;
-                blobs[index].sha256 = Arc::clone(&entry.sha256);
-                self.insert(&paths[index], entry);
-                done += 1;
-            }
-            if Instant::now() >= due {
-                self.save();
-                due = Instant::now() + SAVE_EVERY;
-                if io::stderr().is_terminal() {
-                    Destination::Stderr.line(format_args!(
-                        "hashing new and changed files: {done} of {total}"
-                    ));
-                }
-            }
-        }
-        self.save();
-        Ok(blobs)
+    fn known(&self, path: &Path, stamp: Stamp) -> Option<Arc<str>> {
+        let mut entries = lock(&self.entries);
+        let entry = entries.get_mut(&self.name(path))?;
+        entry.is_used = true;
+        (entry.stamp == Some(stamp)).then(|| entry.sha256.clone())
     }
 
-    fn insert(&mut self, path: &Path, mut entry: Entry) {
+    /// Returns when this process first saw that the file has this stamp.
+    fn first_seen(&self, path: &Path, stamp: Stamp) -> Instant {
+        let entries = lock(&self.entries);
+        match entries.get(&self.name(path)).and_then(|entry| entry.seen) {
+            Some((seen, at)) if seen == stamp => at,
+            _ => Instant::now(),
+        }
+    }
+
+    /// Returns the hash of the entry. The copy of a file stays known as long as its content is the same.
+    fn insert(&self, path: &Path, mut entry: Entry) -> Arc<str> {
         let name = self.name(path);
-        let old = self.entries.remove(&name);
-        let same = old.filter(|old| old.sha256 == entry.sha256);
-        entry.copy = same.and_then(|old| old.copy);
-        self.entries.insert(name, entry);
-        self.is_changed = true;
-    }
-
-    /// Returns the name of the last copy of a hashed file. It may be deleted, or belong to another cluster.
-    pub fn copy_of(&self, path: &Path) -> Option<Arc<str>> {
-        self.entries.get(&self.name(path))?.copy.clone()
-    }
-
-    pub fn set_copy(&mut self, path: &Path, copy: &Blob) {
-        let name = self.name(path);
-        if let Some(entry) = self.entries.get_mut(&name) {
-            let copy = Some(copy.uri.clone());
-            self.is_changed |= entry.copy != copy;
-            entry.copy = copy;
-        }
-    }
-
-    pub fn forget(&mut self, path: &Path) {
-        let name = self.name(path);
-        self.is_changed |= self.entries.remove(&name).is_some();
-    }
-
-    fn save(&mut self) {
-        if std::mem::take(&mut self.is_changed)
-            && let Some(file) = &self.file
-        {
-            let _best_effort = write(file, &self.entries);
-        }
+        let hash = entry.sha256.clone();
+        let mut entries = lock(&self.entries);
+        let old = entries.remove(&name).filter(|old| old.sha256 == hash);
+        entry.copy = old.and_then(|old| old.copy);
+        entries.insert(name, entry);
+        self.is_changed.store(true, Ordering::Relaxed);
+        hash
     }
 }
 
-impl Drop for Memo {
+impl Drop for HashCache {
     fn drop(&mut self) {
         self.save();
     }
 }
 
-/// Returns the memo of a directory for commands on a cluster. Directories share 256 files, which limits their total size.
-fn in_user_cache(dir: &Path) -> Option<PathBuf> {
-    let variable = |name: &str| {
-        let path = std::env::var_os(name).map(PathBuf::from);
-        path.filter(|it| it.is_absolute())
-    };
-    let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?;
-    let number: u8 = Sha256::digest(dir.as_os_str().as_encoded_bytes())[0];
-    Some(cache.join(format!("quorate/hashes-{number:02x}")))
-}
-
-/// Returns the first line of the memo, which has the version of its format and a checksum of the rest.
-fn header(json: &str) -> String {
-    key("hashes1", &[json.as_bytes()])
-}
-
-fn read(file: &Path) -> Option<BTreeMap<String, Entry>> {
-    let metadata = file.metadata().ok()?;
-    if !metadata.is_file() || metadata.len() > BYTES_MAX as u64 {
-        return None;
-    }
-    let text = std::fs::read_to_string(file).ok()?;
-    let parts = text.split_once('\n');
-    let (_, json) = parts.filter(|(first, json)| *first == header(json))?;
-    serde_json::from_str(json).ok()
-}
-
-fn write(file: &Path, entries: &BTreeMap<String, Entry>) -> io::Result<()> {
-    let mut kept = Vec::from_iter(entries);
-    kept.sort_by_key(|(_, it)| Reverse((it.is_used, it.read_s)));
-    kept.truncate(entries.values().filter(|it| it.is_used).count() + OTHERS_MAX);
-    let json = serde_json::to_string(&BTreeMap::from_iter(kept))?;
-    let text = format!("{}\n{json}", header(&json));
-    if text.len() > BYTES_MAX {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    let mut dir = std::fs::DirBuilder::new();
-    dir.recursive(true).mode(0o700);
-    dir.create(file.with_file_name(""))?;
-    // The name is fixed, so that interrupted commands leave only one such file. The checksum reveals concurrent writers.
-    let part = file.with_extension("part");
-    std::fs::write(&part, text)?;
-    std::fs::rename(part, file)
-}
-
-/// Returns the failure for a file that has changed during this command.
-pub fn changed(path: &Path) -> Error {
+/// Returns the error for a file that has changed during this command.
+pub(crate) fn changed(path: &Path) -> Error {
     Error::temporary(format!(
         "{} has changed while it was read; repeat the command once nothing writes to it",
         path.display()
     ))
 }
 
-/// Hashes a file that had this stamp.
-fn examine(path: &Path, stamp: Stamp) -> Result<Entry> {
-    let is_settled = stamp.settle();
-    let failed = |error: io::Error| Error::file(path, error);
-    let hash = sha256(path).map_err(failed)?;
-    if Stamp::of(&path.metadata().map_err(failed)?) != stamp {
-        return Err(changed(path));
-    }
+fn stamp_of(path: &Path) -> Result<Stamp> {
+    let metadata = path.metadata().map_err(|error| Error::file(path, error))?;
+    Ok(Stamp::of(&metadata))
+}
+
+/// Hashes a file that has had this stamp since `seen`.
+fn read(path: &Path, stamp: Stamp, seen: Instant) -> io::Result<Entry> {
+    // If the clock of the file system is ahead, only the time that this process has watched the stamp shows its age.
+    let is_settled = seen.elapsed() > COARSE_TICK || stamp.settle();
     Ok(Entry {
         stamp: is_settled.then_some(stamp),
-        sha256: hash.into(),
+        sha256: sha256(path)?.into(),
         copy: None,
         read_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+        seen: Some((stamp, seen)),
         is_used: true,
     })
+}
+
+/// Like [`read`], but fails if the file changes meanwhile.
+fn read_unchanged(path: &Path, stamp: Stamp, seen: Instant) -> Result<Entry> {
+    let entry = read(path, stamp, seen).map_err(|error| Error::file(path, error))?;
+    if stamp_of(path)? != stamp {
+        return Err(changed(path));
+    }
+    Ok(entry)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    async fn hash(project: &Path) -> String {
+        let cache = HashCache::load(Some(&project.join("state")));
+        let blobs = cache.hash(&[project.join("a")], &Events::ignored()).await;
+        blobs.unwrap()[0].sha256.to_string()
+    }
+
     #[tokio::test]
-    async fn a_file_is_read_again_only_after_a_change_or_if_the_memo_is_damaged() {
+    async fn a_file_is_read_again_only_after_a_change_or_if_the_cache_is_damaged() {
         let dir = tempfile::tempdir().unwrap();
-        let (old, new) = (dir.path().join("old"), dir.path().join("new"));
-        let load = |dir: &Path| Memo::at(Some(dir.join("hashes")), dir.to_owned());
+        let old = dir.path().join("old");
         std::fs::create_dir(&old).unwrap();
         std::fs::write(old.join("a"), "one").unwrap();
-        let mut memo = load(&old);
-        memo.hash(&[old.join("a")]).await.unwrap();
-        memo.entries.get_mut("a").unwrap().sha256 = "planted".into();
-        write(&old.join("hashes"), &memo.entries).unwrap();
+        hash(&old).await;
+        let mut entries = memo_file::read(&old.join("state/hashes")).unwrap();
+        entries.get_mut("a").unwrap().sha256 = "planted".into();
+        memo_file::write(&old.join("state/hashes"), &entries).unwrap();
 
+        let new = dir.path().join("new");
         std::fs::rename(&old, &new).unwrap();
-        let (paths, file) = ([new.join("a")], new.join("hashes"));
-        let hash = async || load(&new).hash(&paths).await.unwrap()[0].sha256.to_string();
-        assert_eq!(hash().await, "planted");
+        assert_eq!(hash(&new).await, "planted");
 
-        let text = std::fs::read_to_string(&file).unwrap();
-        std::fs::write(&file, text.replace("planted", "damaged")).unwrap();
-        assert_eq!(hash().await, sha256(&paths[0]).unwrap());
+        let saved = new.join("state/hashes");
+        let input = new.join("a");
+        let text = std::fs::read_to_string(&saved).unwrap();
+        std::fs::write(&saved, text.replace("planted", "damaged")).unwrap();
+        assert_eq!(hash(&new).await, sha256(&input).unwrap());
 
-        let modified = paths[0].metadata().unwrap().modified().unwrap();
-        std::fs::write(&paths[0], "two").unwrap();
-        let written = std::fs::File::open(&paths[0]).unwrap();
+        let modified = input.metadata().unwrap().modified().unwrap();
+        std::fs::write(&input, "two").unwrap();
+        let written = std::fs::File::open(&input).unwrap();
         written.set_modified(modified).unwrap();
-        assert_eq!(hash().await, sha256(&paths[0]).unwrap());
+        assert_eq!(hash(&new).await, sha256(&input).unwrap());
+    }
+
+    #[test]
+    fn a_stamp_from_the_future_is_trusted_once_it_was_watched_for_a_tick() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut stamp = stamp_of(file.path()).unwrap();
+        stamp.changed.0 += 3_600;
+        let trusted = |seen| read(file.path(), stamp, seen).unwrap().stamp;
+        assert_eq!(trusted(Instant::now()), None);
+        assert_eq!(trusted(Instant::now() - 2 * COARSE_TICK), Some(stamp));
     }
 }

@@ -10,25 +10,25 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// The longest tick of the clock of a file system whose times have fractions of a second, and of any other.
 const FINE_TICK: Duration = Duration::from_millis(20);
-const COARSE_TICK: Duration = Duration::from_secs(2);
+pub(super) const COARSE_TICK: Duration = Duration::from_secs(2);
 
 /// The metadata that changes with the content of a file. It includes the time of the last status change, which no program can set.
 /// Two changes within one tick of the file system's clock can have the same stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub(crate) struct Stamp {
     /// In bytes.
-    pub size: u64,
+    pub(crate) size: u64,
     inode: u64,
     mode: u32,
     /// Seconds and nanoseconds.
     modified: (i64, i64),
     /// The time of the last status change, in the same form.
-    pub changed: (i64, i64),
+    pub(crate) changed: (i64, i64),
 }
 
 impl Stamp {
     /// Returns the stamp of a file.
-    pub fn of(metadata: &Metadata) -> Self {
+    pub(crate) fn of(metadata: &Metadata) -> Self {
         Self {
             size: metadata.len(),
             inode: metadata.ino(),
@@ -39,22 +39,13 @@ impl Stamp {
     }
 
     /// Whether each change from now on gives the file another stamp. It waits if that takes only a moment.
-    pub fn settle(&self) -> bool {
+    pub(crate) fn settle(&self) -> bool {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let wait = settled_at(self.changed).saturating_sub(now);
         if wait <= FINE_TICK {
             std::thread::sleep(wait);
         }
         wait <= FINE_TICK
-    }
-
-    /// Returns the time since the start of the second of the last change.
-    pub(crate) fn age(&self) -> Duration {
-        let changed = Duration::from_secs(self.changed.0.unsigned_abs());
-        UNIX_EPOCH
-            .elapsed()
-            .unwrap_or_default()
-            .saturating_sub(changed)
     }
 }
 
@@ -66,7 +57,7 @@ fn settled_at((seconds, nanos): (i64, i64)) -> Duration {
 }
 
 /// Returns the hash of the content of a file, in hexadecimal digits.
-pub fn sha256(path: &Path) -> std::io::Result<String> {
+pub(crate) fn sha256(path: &Path) -> std::io::Result<String> {
     let (mut file, mut hash) = (std::fs::File::open(path)?, Digest::default());
     let mut buffer = vec![0; 1 << 16];
     loop {

@@ -1,43 +1,40 @@
 //! The input of a run in edition 2, in which a file counts with its content.
 
 use crate::error::{Error, Result};
-use crate::hashes::cache::{Memo, changed};
+use crate::event::Events;
+use crate::hashes::{HashCache, changed, key, short_hash};
 use crate::inputs::Item as Input;
-use crate::inputs::items::{Items, key, short_hash};
-use crate::inputs::origin::common_dir;
-use crate::inputs::paths::{Here, item_of};
-use crate::local;
+use crate::inputs::Items;
+use crate::inputs::paths::{Here, common_dir, item_of};
 use quorate_work_queue::Item;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 #[derive(Clone)]
-pub struct Content {
+pub(crate) struct Content {
     /// They have no files before [`Content::hash`].
-    pub items: Vec<Item>,
+    pub(crate) items: Vec<Item>,
     /// The absolute path of each file, and its size when it was selected, by the index of its item.
-    pub files: BTreeMap<usize, (PathBuf, u64)>,
+    pub(crate) files: BTreeMap<usize, (PathBuf, u64)>,
     /// The absolute directory to which the paths of results are relative.
-    pub root: Option<PathBuf>,
+    pub(crate) root: Option<PathBuf>,
 }
 
 impl Content {
-    /// Makes the items without reading a file. Each input comes with the root of its argument. `to` is the directory of the results.
-    pub fn new(
+    /// Makes the items without reading a file. Each input comes with the root of its argument. The files in the directories
+    /// `state` and `to` are no inputs.
+    pub(crate) fn new(
         mut inputs: Vec<(Input, PathBuf)>,
         items: &Items,
+        state: &Path,
         to: Option<&Path>,
     ) -> Result<Self> {
         let here = Here::new()?;
         for file in inputs.iter_mut().filter_map(|(it, _)| it.file.as_mut()) {
             file.path = here.resolve(&file.path);
         }
-        exclude(
-            &mut inputs,
-            &here.resolve(Path::new(local::DIR)),
-            "name the original files",
-        )?;
+        exclude(&mut inputs, &here.resolve(state), "name the original files")?;
         if let Some(to) = to {
             let remedy = "pass a directory to --to that does not contain the inputs";
             exclude(&mut inputs, &here.resolve(to), remedy)?;
@@ -73,13 +70,13 @@ impl Content {
         Ok(content)
     }
 
-    pub fn paths(&self) -> Vec<PathBuf> {
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
         Vec::from_iter(self.files.values().map(|(path, _)| path.clone()))
     }
 
     /// Gives each item its file, which has its name in place of a URI.
-    pub async fn hash(&mut self, memo: &mut Memo) -> Result<()> {
-        let blobs = memo.hash(&self.paths()).await?;
+    pub(crate) async fn hash(&mut self, hashes: &HashCache, events: &Events) -> Result<()> {
+        let blobs = hashes.hash(&self.paths(), events).await?;
         for ((index, (path, size)), blob) in self.files.iter().zip(blobs) {
             if blob.size != *size {
                 return Err(changed(path));
@@ -90,7 +87,7 @@ impl Content {
     }
 
     /// Returns a hash of the hashed items and of the parameters of a run.
-    pub fn fingerprint(&self, params: &BTreeMap<String, String>) -> u64 {
+    pub(crate) fn fingerprint(&self, params: &BTreeMap<String, String>) -> u64 {
         let mut hash = Sha256::new();
         for item in &self.items {
             let kind = if item.payload_is_json { "json" } else { "text" };

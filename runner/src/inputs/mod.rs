@@ -1,27 +1,72 @@
-//! Makes jobs from files, lines and arguments, for `quorate submit`. The input for one job is called an *item*.
+//! Reads *inputs*, which are files, lines of stdin or arguments, and makes the items of a run or the jobs of `quorate submit`.
 //!
-//! [`source`] reads the items, [`selection`] finds the files of a [`pattern`], [`chunks`] groups the items, [`upload`] uploads their
-//! files, [`template`] makes their payloads, and [`jobs`] makes the jobs.
-
-use bytes::Bytes;
-use quorate_work_queue::NewJob;
+//! [`source`] reads them, [`selection`] finds the files of a [`pattern`], [`chunks`] groups them, and [`upload`] copies their files to
+//! the blob store. [`template`] makes the payloads, [`jobs`] the jobs, and [`items`] the items. [`content`] is the hashed input of a run.
 
 pub mod chunks;
-pub mod content;
-pub mod items;
+pub(crate) mod content;
+mod items;
 mod jobs;
-pub mod origin;
-pub mod paths;
+pub(crate) mod paths;
 pub mod pattern;
 mod selection;
 pub mod source;
 pub mod template;
 pub mod upload;
 
+pub use items::Items;
 pub use jobs::Jobs;
-pub use selection::{Selection, root_of};
 pub use source::{Item, Source};
 pub use template::Template;
+
+use crate::error::{Error, Result};
+use crate::event::Events;
+use bytes::Bytes;
+use quorate_work_queue::NewJob;
+use selection::{Selection, root_of};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Reads all inputs of a run, in the order of the arguments. Each file occurs once, and comes with the root of its argument.
+pub fn read(
+    arguments: &[String],
+    stdin: Option<Source>,
+    events: &Events,
+) -> Result<Vec<(Item, PathBuf)>> {
+    let payloads = |source: Source| -> Result<Vec<(Item, PathBuf)>, String> {
+        let items = source.items(events)?;
+        items.map(|item| Ok((item?, PathBuf::new()))).collect()
+    };
+    let mut selection = Selection::new(events);
+    let mut inputs = Vec::new();
+    for text in arguments {
+        if is_json(text) && !Path::new(text).is_file() {
+            inputs.extend(payloads(Source::Arguments(vec![text.clone()])).map_err(Error::usage)?);
+        } else {
+            let root = root_of(text);
+            for file in selection.add(text).map_err(Error::usage)? {
+                inputs.push((Item::of_file(0, file), root.clone()));
+            }
+        }
+    }
+    selection.finish().map_err(Error::usage)?;
+    if let Some(source) = stdin {
+        inputs.extend(payloads(source).map_err(Error::usage)?);
+    }
+    for (index, (input, _)) in inputs.iter_mut().enumerate() {
+        input.index =
+            u32::try_from(index).map_err(|_| Error::usage("there are too many inputs"))?;
+    }
+    Ok(inputs)
+}
+
+/// Returns the path of the input among the labels of an item or a job.
+pub fn input_of(labels: &[(Arc<str>, Arc<str>)]) -> Option<&str> {
+    let found = labels
+        .iter()
+        .find(|(key, _)| &**key == quorate_work_queue::Item::INPUT);
+    found.map(|(_, path)| &**path)
+}
 
 pub fn is_json(text: &str) -> bool {
     serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()

@@ -4,22 +4,22 @@
 
 use crate::error::{Error, Result};
 use crate::inputs::Item as Input;
-use crate::inputs::items::Items;
+use crate::inputs::Items;
 use crate::inputs::source::File;
 use quorate_work_queue::{Item, limits};
 use std::path::{Path, PathBuf};
 
 /// The current directory.
-pub struct Here(PathBuf);
+pub(crate) struct Here(PathBuf);
 
 impl Here {
-    pub fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let current = std::env::current_dir().map(Self);
         current.map_err(|error| Error::config(format!("the current directory: {error}")))
     }
 
     /// Returns an absolute path without `.` and `..`. Only the links before a `..` are followed.
-    pub fn resolve(&self, path: &Path) -> PathBuf {
+    pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
         let path = self.0.join(path);
         let resolved = || {
             let up = path.ancestors().find(|it| it.ends_with(".."))?;
@@ -29,7 +29,7 @@ impl Here {
     }
 
     /// Makes a resolved path relative if it is below the current directory, or if the user has named it by a relative path.
-    pub fn spell(&self, path: &Path, is_relative: bool) -> PathBuf {
+    pub(crate) fn spell(&self, path: &Path, is_relative: bool) -> PathBuf {
         let levels = if is_relative { usize::MAX } else { 1 };
         let mut spelled = PathBuf::new();
         for dir in self.0.ancestors().take(levels) {
@@ -44,10 +44,10 @@ impl Here {
 }
 
 /// Returns the item of a file, with the labels of its origin. Its path and `root` are spelled as the item shows them.
-pub fn item_of(items: &Items, index: u32, file: File, root: &Path) -> Result<Item> {
+pub(crate) fn item_of(items: &Items, index: u32, file: File, root: &Path) -> Result<Item> {
     let input = Input::of_file(index, file);
-    let made = items.make(std::slice::from_ref(&input))?.pop();
-    let (mut item, root) = (made.unwrap_or_default(), root.to_string_lossy());
+    let mut item = items.make_one(&input)?;
+    let root = root.to_string_lossy();
     for (key, value) in [(Item::INPUT, &*input.text), (Item::INPUT_ROOT, &*root)] {
         if item.label(key).is_some() {
             return Err(Error::usage(format!(
@@ -71,9 +71,39 @@ pub fn item_of(items: &Items, index: u32, file: File, root: &Path) -> Result<Ite
     Ok(item)
 }
 
+/// Returns the deepest directory that contains all these files.
+pub(crate) fn common_dir(files: impl IntoIterator<Item: AsRef<Path>>) -> PathBuf {
+    let dirs = files.into_iter().map(|file| {
+        let dir = file.as_ref().parent();
+        dir.map(Path::to_owned).unwrap_or_default()
+    });
+    let common = dirs.reduce(|mut common, dir| {
+        while !dir.starts_with(&common) {
+            if !common.pop() {
+                return PathBuf::new();
+            }
+        }
+        common
+    });
+    common.unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_common_directory_consists_of_whole_names() {
+        for (files, dir) in [
+            (&["in/2025/a", "in/2026/a"][..], "in"),
+            (&["in/a"], "in"),
+            (&["a", "in/b"], ""),
+            (&["/x/a", "/y/a"], "/"),
+            (&["/x/a", "y/a"], ""),
+        ] {
+            assert_eq!(common_dir(files), Path::new(dir), "{files:?}");
+        }
+    }
 
     #[test]
     fn a_path_is_absolute_only_if_it_is_elsewhere_and_was_named_so() {

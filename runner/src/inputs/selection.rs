@@ -2,8 +2,7 @@
 
 use super::pattern::{Pattern, expand_braces};
 use super::source::File;
-use quorate_core::output::Destination;
-use quorate_core::text::printable;
+use crate::event::Events;
 use std::collections::HashSet;
 use std::fs::DirEntry;
 use std::io::ErrorKind;
@@ -11,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// Selects each file once, even if several arguments or links to directories lead to it. A link to a file counts as a file of its
 /// own, because it has its own name.
-#[derive(Debug, Default)]
-pub struct Selection {
+pub(crate) struct Selection<'a> {
+    events: &'a Events,
     /// The selected files, without links in their directories.
     selected: HashSet<PathBuf>,
     /// The error for an argument that names a directory or a special file. A shell passes those among the files if it expands a
@@ -20,15 +19,25 @@ pub struct Selection {
     skipped: Option<String>,
 }
 
-impl Selection {
+impl<'a> Selection<'a> {
+    pub(crate) fn new(events: &'a Events) -> Self {
+        Self {
+            events,
+            selected: HashSet::new(),
+            skipped: None,
+        }
+    }
+
     /// Returns the files of a path or a pattern that are not selected yet, sorted by path. A pattern without a match is an error,
     /// because it usually contains a typing mistake.
-    pub fn add(&mut self, argument: &str) -> Result<Vec<File>, String> {
+    pub(crate) fn add(&mut self, argument: &str) -> Result<Vec<File>, String> {
         // An existing name is not a pattern. It may come from one that the shell has expanded, and contain special characters.
         let exists = Path::new(argument).symlink_metadata().is_ok();
         let paths = match exists {
             true => vec![argument.into()],
-            false => expand(argument).map_err(|error| format!("{argument:?}: {error}"))?,
+            false => {
+                expand(argument, self.events).map_err(|error| format!("{argument:?}: {error}"))?
+            }
         };
         let mut found = Vec::new();
         for path in &paths {
@@ -50,7 +59,7 @@ impl Selection {
     }
 
     /// Fails if the arguments have named only directories or special files.
-    pub fn finish(self) -> Result<(), String> {
+    pub(crate) fn finish(self) -> Result<(), String> {
         self.skipped
             .filter(|_| self.selected.is_empty())
             .map_or(Ok(()), Err)
@@ -58,7 +67,7 @@ impl Selection {
 }
 
 /// Returns the directory of a file, or that of a pattern before its first wildcard or alternative. It is relative if the argument is.
-pub fn root_of(argument: &str) -> PathBuf {
+pub(crate) fn root_of(argument: &str) -> PathBuf {
     let path = Path::new(argument);
     if path.symlink_metadata().is_ok() {
         return path.parent().unwrap_or(path).to_owned();
@@ -110,7 +119,7 @@ fn examine(path: &Path) -> Result<Option<(File, PathBuf)>, Box<dyn std::error::E
 }
 
 /// Returns the existing paths that match a pattern.
-fn expand(pattern: &str) -> Result<Vec<PathBuf>, String> {
+fn expand(pattern: &str, events: &Events) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     let alternatives = expand_braces(pattern)?;
     for pattern in &alternatives {
@@ -136,10 +145,14 @@ fn expand(pattern: &str) -> Result<Vec<PathBuf>, String> {
                 None if *part == "**" => {
                     let (is_first, is_last) = (index == 0, index + 1 == parts.len());
                     // In bash, `**/` matches a link to a directory unless it begins the pattern.
-                    tree(dir, |entry| is_last || (!is_first && entry.path().is_dir()))
+                    tree(dir, events, |entry| {
+                        is_last || (!is_first && entry.path().is_dir())
+                    })
                 }
                 None => {
-                    let names = entries(dir).into_iter().map(|entry| entry.file_name());
+                    let names = entries(dir, events)
+                        .into_iter()
+                        .map(|entry| entry.file_name());
                     let names = names.filter(|it| name.matches_name(&it.to_string_lossy()));
                     names.map(|name| dir.join(name)).collect()
                 }
@@ -158,11 +171,11 @@ fn expand(pattern: &str) -> Result<Vec<PathBuf>, String> {
 }
 
 /// Returns a directory, those below it, and their other entries that are `wanted`. It leaves out hidden names, and enters no links.
-fn tree(root: &Path, wanted: impl Fn(&DirEntry) -> bool) -> Vec<PathBuf> {
+fn tree(root: &Path, events: &Events, wanted: impl Fn(&DirEntry) -> bool) -> Vec<PathBuf> {
     // With the slash at its end, the path exists only if it is a directory.
     let (mut found, mut pending) = (Vec::new(), vec![root.join("")]);
     while let Some(dir) = pending.pop() {
-        for entry in entries(&dir) {
+        for entry in entries(&dir, events) {
             let name = entry.file_name();
             if name.as_encoded_bytes().starts_with(b".") {
                 continue;
@@ -179,15 +192,14 @@ fn tree(root: &Path, wanted: impl Fn(&DirEntry) -> bool) -> Vec<PathBuf> {
 }
 
 /// Lists a path if it is a directory. Like a shell, it skips one that cannot be read, but with a warning.
-fn entries(dir: &Path) -> Vec<DirEntry> {
+fn entries(dir: &Path, events: &Events) -> Vec<DirEntry> {
     let dir = Path::new(".").join(dir);
     let listed = dir
         .read_dir()
         .and_then(Iterator::collect::<Result<Vec<_>, _>>);
     listed.unwrap_or_else(|error| {
         if error.kind() == ErrorKind::PermissionDenied || dir.is_dir() {
-            let warning = format!("warning: skipping {}: {error}", dir.display());
-            Destination::Stderr.line(printable(&warning));
+            events.warn(format_args!("skipping {}: {error}", dir.display()));
         }
         Vec::new()
     })

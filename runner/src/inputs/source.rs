@@ -2,6 +2,7 @@
 //! match a pattern, or from the lines of stdin.
 
 use super::{Selection, is_json};
+use crate::event::Events;
 use quorate_core::encoding::Lines;
 use quorate_work_queue::machine::Blob;
 use serde::de::IgnoredAny;
@@ -94,13 +95,13 @@ pub enum Source {
 
 impl Source {
     /// Returns an iterator over the items, because stdin may be long and slow.
-    pub fn items(self) -> Result<ItemIter, String> {
+    pub fn items(self, events: &Events) -> Result<ItemIter, String> {
         let argument =
             |(index, text): (u32, String)| Ok(Item::of_text(index, is_json(&text), text));
         let file = |(index, file): (u32, File)| Ok(Item::of_file(index, file));
         Ok(match self {
             Self::Arguments(arguments) => Box::new((0..).zip(arguments).map(argument)),
-            Self::Files(patterns) => Box::new((0..).zip(files(&patterns)?).map(file)),
+            Self::Files(patterns) => Box::new((0..).zip(files(&patterns, events)?).map(file)),
             Self::Lines => Box::new(lines(io::BufReader::new(io::stdin()), false)),
             Self::JsonLines => Box::new(lines(io::BufReader::new(io::stdin()), true)),
         })
@@ -108,8 +109,9 @@ impl Source {
 }
 
 /// Returns the files of all patterns, sorted by path.
-fn files(patterns: &[String]) -> Result<Vec<File>, String> {
-    let (mut selection, mut files) = (Selection::default(), Vec::new());
+fn files(patterns: &[String], events: &Events) -> Result<Vec<File>, String> {
+    let mut selection = Selection::new(events);
+    let mut files = Vec::new();
     for pattern in patterns {
         files.extend(selection.add(pattern)?);
     }
@@ -149,6 +151,10 @@ fn lines(
 mod tests {
     use super::*;
     use std::os::unix::ffi::OsStringExt as _;
+
+    fn files(patterns: &[String]) -> Result<Vec<File>, String> {
+        super::files(patterns, &Events::ignored())
+    }
 
     fn read(text: &str, json: bool) -> Vec<Result<Item, String>> {
         lines(io::Cursor::new(text.to_owned()), json).collect()

@@ -3,7 +3,7 @@
 use super::source::{File, Item};
 use crate::error::{Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_core::error::{Code, Error as QueueError};
+use quorate_core::error::{Code, Error as QueueError, Reason};
 use quorate_work_queue::machine::Blob;
 use quorate_work_queue::{Blobs, Queue};
 use std::path::Path;
@@ -33,12 +33,12 @@ pub fn require_store<T>(store: Option<T>) -> Result<T> {
         Error::config(
             "workers fetch files from a blob store: set --blobs (QUORATE_BLOBS) to s3://BUCKET/PREFIX, or to file:///DIR, a \
              directory that workers share; files in it are not copied. Or set it on the servers, which then pass the files on",
-        )
+        ).with_reason(Reason::NoBlobStore)
     })
 }
 
 /// Returns the name of a file in the store, if it is there and needs no copy.
-pub fn name_in_store(store: &Blobs, path: &Path) -> Result<Option<Arc<str>>> {
+pub(crate) fn name_in_store(store: &Blobs, path: &Path) -> Result<Option<Arc<str>>> {
     let real = path
         .canonicalize()
         .map_err(|error| Error::file(path, error))?;
@@ -48,10 +48,10 @@ pub fn name_in_store(store: &Blobs, path: &Path) -> Result<Option<Arc<str>>> {
     Ok(name.and_then(Path::to_str).map(Arc::from))
 }
 
-pub fn upload_failure(error: QueueError) -> Error {
+pub(crate) fn upload_failure(error: QueueError) -> Error {
     match error.code {
         // The store or the file cannot be used.
-        Code::Internal | Code::InvalidArgument => Error::config(error.detail),
+        Code::Internal | Code::InvalidArgument => Error::of_setup(error),
         _ => error.into(),
     }
 }

@@ -1,13 +1,13 @@
 //! Copies results and their files to a directory, for `quorate jobs outputs` and `quorate pipeline results`.
 
-pub use super::staging::{Staging, place};
+pub(crate) use super::staging::{Staging, place};
 
 use crate::agent::output_paths;
 use crate::error::{Error, Result};
+use crate::hashes::stamp::sha256;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_core::output::Destination;
+use quorate_core::error::Reason;
 use quorate_core::system::sync_dir;
-use quorate_core::text::printable;
 use quorate_work_queue::{Blob, Blobs, Item};
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -15,7 +15,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Number of files that are fetched at the same time, which hides the latency of a bucket.
-pub const DOWNLOADS_MAX: usize = 8;
+pub(crate) const DOWNLOADS_MAX: usize = 8;
 
 /// The content of a file that is to be written.
 #[derive(Clone, Copy)]
@@ -28,20 +28,11 @@ pub enum Content<'a> {
 pub fn require_store(store: Option<&Blobs>) -> Result<&Blobs> {
     let advice =
         "the files are in the blob store of the workers; set --blobs (QUORATE_BLOBS) to it";
-    store.ok_or_else(|| Error::config(advice))
-}
-
-/// Prints a line to stderr, also if that is not a terminal.
-pub fn report(text: impl Display) {
-    Destination::Stderr.line(printable(&text.to_string()));
-}
-
-pub fn warn(text: impl Display) {
-    report(format_args!("warning: {text}"));
+    store.ok_or_else(|| Error::config(advice).with_reason(Reason::NoBlobStore))
 }
 
 /// Returns the failure for a directory that cannot take files.
-pub fn unusable(dir: &Path, error: impl Display) -> Error {
+pub(crate) fn unusable(dir: &Path, error: impl Display) -> Error {
     Error::file(dir, format!("{error}; name a writable directory with --to"))
 }
 
@@ -55,7 +46,7 @@ fn up_to_existing(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Fails unless the directory of `--to` is writable, or can be created. It leaves nothing behind.
-pub fn check_dir(dir: &Path) -> Result<()> {
+pub(crate) fn check_dir(dir: &Path) -> Result<()> {
     let existing = up_to_existing(dir).pop().unwrap_or_default();
     tempfile::tempfile_in(existing)
         .map(drop)
@@ -78,7 +69,7 @@ pub fn named<'a>(
     (name, result): (&str, &'a [u8]),
     files: &'a [Blob],
     index: Option<u32>,
-) -> impl Iterator<Item = (String, Content<'a>)> {
+) -> impl Iterator<Item = (String, Content<'a>)> + use<'a> {
     let mut blobs = files.to_vec();
     let mut contents = Vec::from_iter(files.iter().map(Content::File));
     if !result.is_empty() {
@@ -102,31 +93,76 @@ pub async fn expand(files: &[Blob], store: Result<&Blobs>) -> Result<Vec<Blob>> 
     Ok(store?.expand(files).await?)
 }
 
-/// Writes files below `dir` that must not exist yet. Each appears only when it is complete.
-pub async fn write(
+/// Writes files below `dir`, or nothing if one of them exists with another content. A command that is repeated finds the files that
+/// it has written before.
+pub async fn write_missing(
     dir: &Path,
-    files: &[(PathBuf, Content<'_>)],
+    mut files: Vec<(PathBuf, Content<'_>)>,
     store: Option<&Blobs>,
 ) -> Result<()> {
+    files.retain(|(path, content)| !has_content(&dir.join(path), content));
+    files
+        .iter()
+        .try_for_each(|(path, _)| check_free(dir, path))?;
+    write(dir, &files, store).await
+}
+
+/// Writes files below `dir` that must not exist yet. Each appears only when it is complete.
+async fn write(dir: &Path, files: &[(PathBuf, Content<'_>)], store: Option<&Blobs>) -> Result<()> {
     create_dir(dir)?;
     let staging = &Staging::create(dir)?;
-    let writes = stream::iter(files).map(|(path, content)| async move {
+    let writes = files.iter().map(|(path, content)| async move {
         let (new, path) = (staging.fetch(*content, store).await?, dir.join(path));
         match path.symlink_metadata() {
             Ok(_) => Err(exists(&path)),
             Err(_) => place(&new, &path),
         }
     });
-    writes.buffered(DOWNLOADS_MAX).try_collect().await
+    // Without the closure, the compiler can prove that this future is `Send`.
+    let writes: Vec<_> = writes.collect();
+    stream::iter(writes)
+        .buffered(DOWNLOADS_MAX)
+        .try_collect()
+        .await
 }
 
 /// Returns the failure for a path that is not free.
-pub fn exists(path: &Path) -> Error {
+fn exists(path: &Path) -> Error {
     let path = path.display();
     Error::config(format!("{path} exists already; choose an empty directory"))
 }
 
-pub fn payload_name(item: &Item) -> &'static str {
+/// Fails if a path below `dir` exists, or leads through a file or a link, which could point out of `dir`.
+fn check_free(dir: &Path, path: &Path) -> Result<()> {
+    for part in path.ancestors().filter(|it| !it.as_os_str().is_empty()) {
+        let found = dir.join(part).symlink_metadata();
+        if found.is_ok_and(|found| part == path || !found.is_dir()) {
+            return Err(exists(&dir.join(part)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a regular file with this content exists.
+fn has_content(path: &Path, content: &Content<'_>) -> bool {
+    let Some(found) = path
+        .symlink_metadata()
+        .ok()
+        .filter(std::fs::Metadata::is_file)
+    else {
+        return false;
+    };
+    match content {
+        Content::Result(bytes) => {
+            found.len() == bytes.len() as u64 && std::fs::read(path).is_ok_and(|it| it == *bytes)
+        }
+        Content::File(blob) => {
+            found.len() == blob.size && sha256(path).is_ok_and(|it| it == *blob.sha256)
+        }
+    }
+}
+
+pub(crate) fn payload_name(item: &Item) -> &'static str {
     match item.payload_is_json {
         true => "result.json",
         false => "result",
@@ -135,7 +171,7 @@ pub fn payload_name(item: &Item) -> &'static str {
 
 /// Returns the name and the content of the file for a payload, for `--keep-paths`. Many payloads share a directory, so each is named
 /// after the first file or directory of its item, or else after its input.
-pub fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
+pub(crate) fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
     let file = output_paths(files.get(..1).unwrap_or_default(), None).pop();
     let file = file.as_deref().and_then(|path| path.split('/').next());
     let payload = serde_json::from_slice::<Value>(&item.payload).ok();

@@ -17,14 +17,14 @@ const LOCK: &str = "lock";
 const CREATE_TRIES: usize = 100;
 
 /// Dropping it removes the directory.
-pub struct Staging {
+pub(crate) struct Staging {
     path: PathBuf,
     lock: Option<File>,
 }
 
 impl Staging {
     /// Creates the directory in `dir`, and removes those of killed processes.
-    pub fn create(dir: &Path) -> Result<Self> {
+    pub(crate) fn create(dir: &Path) -> Result<Self> {
         for _ in 0..CREATE_TRIES {
             let path = dir.join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
             fs::create_dir(&path).map_err(|error| unusable(dir, error))?;
@@ -69,7 +69,11 @@ impl Staging {
     }
 
     /// Writes a new file, and returns its path.
-    pub async fn fetch(&self, content: Content<'_>, store: Option<&Blobs>) -> Result<PathBuf> {
+    pub(crate) async fn fetch(
+        &self,
+        content: Content<'_>,
+        store: Option<&Blobs>,
+    ) -> Result<PathBuf> {
         let path = self.path.join(format!("{:016x}", rand::random::<u64>()));
         match content {
             Content::Result(bytes) => {
@@ -93,7 +97,7 @@ impl Drop for Staging {
 }
 
 /// Moves a complete file to `to` in one step, and creates the directories for it.
-pub fn place(file: &Path, to: &Path) -> Result<()> {
+pub(crate) fn place(file: &Path, to: &Path) -> Result<()> {
     let (dir, failed) = (to.parent().unwrap_or(to), |error: io::Error| {
         Error::file(to, error)
     });

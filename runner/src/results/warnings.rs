@@ -1,7 +1,7 @@
 //! Warns of results that are probably not what the author of the pipeline expects.
 
 use crate::agent::is_flattened;
-use crate::results::download::warn;
+use crate::event::Events;
 use quorate_core::text::count;
 use quorate_work_queue::{Blob, ItemView};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const SEARCHED_MAX: usize = 10_000;
 
 /// Warns of empty results, and of files that lose their directories. `files` are those of each item.
-pub fn of_results(items: &[ItemView], files: &[Vec<Blob>]) {
+pub(crate) fn of_results(items: &[ItemView], files: &[Vec<Blob>], events: &Events) {
     let (mut empty, mut flattened) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
     for (result, files) in items.iter().zip(files) {
         if files.is_empty() && result.item.payload.is_empty() {
@@ -23,12 +23,12 @@ pub fn of_results(items: &[ItemView], files: &[Vec<Blob>]) {
     }
     for (stage, results) in empty {
         let results = count(results, "result");
-        warn(format!(
+        events.warn(format!(
             "there is nothing to copy for {results} of stage {stage}; only the files that a command writes to WORK_OUTPUT_DIR are kept"
         ));
     }
     for stage in flattened {
-        warn(format!(
+        events.warn(format!(
             "the directories in the results of stage {stage} are flattened; set edition = 2 in the pipeline to keep them, with workers of this version"
         ));
     }
@@ -36,7 +36,7 @@ pub fn of_results(items: &[ItemView], files: &[Vec<Blob>]) {
 
 /// Warns of files that look like results, but are not among the `own` paths below `dir`. Edition 1 keeps no record, so these are
 /// the files with an index, and with `--keep-paths` also those with the extension of a result.
-pub fn of_other_runs(dir: &Path, own: &BTreeSet<&Path>, keeps_paths: bool) {
+pub(crate) fn of_other_runs(dir: &Path, own: &BTreeSet<&Path>, keeps_paths: bool, events: &Events) {
     let extensions = BTreeSet::from_iter(own.iter().map(|path| path.extension()));
     let (mut dirs, mut others, mut left) = (vec![PathBuf::new()], BTreeSet::new(), SEARCHED_MAX);
     while let Some(parent) = dirs.pop().filter(|_| left > 0) {
@@ -64,7 +64,7 @@ pub fn of_other_runs(dir: &Path, own: &BTreeSet<&Path>, keeps_paths: bool) {
         }
     }
     if let Some(first) = others.first() {
-        warn(format!(
+        events.warn(format!(
             "{} has {} that may be from another run, such as {}; choose an empty directory, or set edition = 2 in the pipeline",
             dir.display(),
             count(others.len() as u64, "file"),

@@ -1,56 +1,38 @@
 //! Uploads the files of a run, and adds the items that it does not have yet.
 
 use crate::error::{Error, Result};
-use crate::hashes::cache::{Memo, changed};
-use crate::inputs::Item as Input;
+use crate::event::Events;
+use crate::hashes::{HashCache, changed};
 use crate::inputs::content::Content;
-use crate::inputs::items::Items;
-use crate::inputs::origin::Origins;
-use crate::inputs::upload::{name_in_store, require_store, upload_failure, upload_files};
+use crate::inputs::upload::{name_in_store, require_store, upload_failure};
 use futures::future::try_join_all;
-use quorate_core::output::Destination;
+use quorate_core::error::Hint;
 use quorate_core::retry::{Backoff, lacks_room};
 use quorate_work_queue::{Blob, Blobs, Item, Queue, Run, RunView};
 use std::ops::Range;
 use std::path::Path;
 
 /// The number of uploads after which items are sent. The first stage starts on them while later files are still uploaded.
-const FILES_AT_ONCE: usize = 8;
+pub(crate) const FILES_AT_ONCE: usize = 8;
 /// The number of items that are sent together if they need no upload.
-const ITEMS_AT_ONCE: usize = 1_000;
+pub(crate) const ITEMS_AT_ONCE: usize = 1_000;
 
-pub struct Feeder<'a> {
-    pub queue: &'a Queue,
+pub(crate) struct Feeder<'a> {
+    pub(crate) queue: &'a Queue,
     /// The blob store, if there are files.
-    pub store: Option<&'a Blobs>,
-    pub run: &'a Run,
+    pub(crate) store: Option<&'a Blobs>,
+    pub(crate) run: &'a Run,
     /// The state of the run before this process has added any input.
-    pub view: &'a RunView,
+    pub(crate) view: &'a RunView,
+    pub(crate) events: &'a Events,
 }
 
 impl Feeder<'_> {
-    /// Adds the inputs of edition 1.
-    pub async fn inputs(&self, mut inputs: Vec<Input>, items: &Items) -> Result<()> {
-        let (origins, total) = (Origins::of(&inputs).within(self.view), inputs.len());
-        let at_once = self.store.map_or(ITEMS_AT_ONCE, |_| FILES_AT_ONCE);
-        for range in self.missing(total, at_once) {
-            let chunk = &mut inputs[range.clone()];
-            let uploaded = upload_files(self.queue, self.store, chunk).await;
-            let made = uploaded.and_then(|()| items.make(chunk));
-            let mut items = made.map_err(|it| self.incomplete(it))?;
-            if let Some(origins) = &origins {
-                items = origins.label(items, chunk);
-            }
-            self.send(range.start, &items, total).await?;
-        }
-        Ok(())
-    }
-
     /// Adds the hashed input of edition 2.
-    pub async fn content(&self, mut content: Content, mut memo: Memo) -> Result<()> {
+    pub(crate) async fn content(&self, mut content: Content, hashes: &HashCache) -> Result<()> {
         let total = content.items.len();
         for range in self.missing(total, ITEMS_AT_ONCE) {
-            let unstored = self.find_copies(&mut content, range.clone(), &memo).await;
+            let unstored = self.find_copies(&mut content, range.clone(), hashes).await;
             let (unstored, mut first) = (unstored.map_err(|it| self.incomplete(it))?, range.start);
             for (number, indexes) in unstored.chunks(FILES_AT_ONCE).enumerate() {
                 if number > 0 {
@@ -58,7 +40,7 @@ impl Feeder<'_> {
                         .await?;
                     first = indexes[0];
                 }
-                self.upload(&mut content, indexes, &mut memo).await?;
+                self.upload(&mut content, indexes, hashes).await?;
             }
             self.send(first, &content.items[first..range.end], total)
                 .await?;
@@ -67,7 +49,7 @@ impl Feeder<'_> {
     }
 
     /// Divides the indexes that the run lacks. An open run gets at least one range, whose request closes it.
-    fn missing(&self, total: usize, at_once: usize) -> Vec<Range<usize>> {
+    pub(crate) fn missing(&self, total: usize, at_once: usize) -> Vec<Range<usize>> {
         if !self.view.open {
             return Vec::new();
         }
@@ -81,7 +63,7 @@ impl Feeder<'_> {
         &self,
         content: &mut Content,
         range: Range<usize>,
-        memo: &Memo,
+        hashes: &HashCache,
     ) -> Result<Vec<usize>> {
         let Some(store) = self.store else {
             return Ok(Vec::new());
@@ -89,7 +71,7 @@ impl Feeder<'_> {
         let mut copies = Vec::new();
         for (index, (path, _)) in content.files.range(range.clone()) {
             let file = &mut content.items[*index].inputs[0];
-            file.uri = memo.copy_of(path).unwrap_or_default();
+            file.uri = hashes.copy_of(path).unwrap_or_default();
             copies.push(file.clone());
         }
         let queue = self.queue.clone().blobs(store.clone());
@@ -109,7 +91,7 @@ impl Feeder<'_> {
         &self,
         content: &mut Content,
         indexes: &[usize],
-        memo: &mut Memo,
+        hashes: &HashCache,
     ) -> Result<()> {
         let queue = self.queue.clone().blobs(require_store(self.store)?.clone());
         let mut uploads = Vec::new();
@@ -122,10 +104,10 @@ impl Feeder<'_> {
         for (index, copy) in indexes.iter().zip(copies) {
             let (path, _) = &content.files[index];
             let Some(copy) = copy else {
-                memo.forget(path);
+                hashes.forget(path);
                 return Err(self.abandon(path).await);
             };
-            memo.set_copy(path, &copy);
+            hashes.set_copy(path, &copy);
             content.items[*index].inputs = vec![copy];
         }
         Ok(())
@@ -133,18 +115,15 @@ impl Feeder<'_> {
 
     /// Cancels the run, because the content for which it waits no longer exists.
     async fn abandon(&self, path: &Path) -> Error {
-        let mut failure = changed(path);
-        if self.run.cancel().await.is_ok() {
-            failure = failure.with_hint(quorate_core::error::Hint::new(format!(
-                "run {} is cancelled",
-                self.view.id
-            )));
+        let error = changed(path);
+        if self.run.cancel().await.is_err() {
+            return error;
         }
-        failure
+        error.with_hint(Hint::new(format!("run {} is cancelled", self.view.id)))
     }
 
     /// Adds some of `total` items, and waits while the first queue or a disk is full.
-    async fn send(&self, first: usize, items: &[Item], total: usize) -> Result<()> {
+    pub(crate) async fn send(&self, first: usize, items: &[Item], total: usize) -> Result<()> {
         let close = first + items.len() == total;
         let first = u32::try_from(first).map_err(Error::usage)?;
         let (mut backoff, mut is_noted) = (Backoff::default(), false);
@@ -152,8 +131,8 @@ impl Feeder<'_> {
             match self.run.feed(first, items.to_vec(), close).await {
                 Err(error) if lacks_room(&error) => {
                     if !std::mem::replace(&mut is_noted, true) {
-                        Destination::Stderr
-                            .line(format_args!("waiting for room: {}", error.detail));
+                        self.events
+                            .notice(format_args!("waiting for room: {}", error.detail));
                     }
                     tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
                 }
@@ -162,12 +141,9 @@ impl Feeder<'_> {
         }
     }
 
-    fn incomplete(&self, mut failure: Error) -> Error {
+    /// Adds to an error that the run is not lost.
+    pub(crate) fn incomplete(&self, error: Error) -> Error {
         let next = "waits for the rest of its input; run the same command again to continue";
-        failure = failure.with_hint(quorate_core::error::Hint::new(format!(
-            "run {} {next}",
-            self.view.id
-        )));
-        failure
+        error.with_hint(Hint::new(format!("run {} {next}", self.view.id)))
     }
 }

@@ -1,9 +1,10 @@
 //! Warns if results may be outdated, or will not stay in the cache.
 
+use super::RunRequest;
 use crate::agent;
+use crate::choice::files_of;
+use crate::event::Events;
 use crate::hashes::stamp::Stamp;
-use crate::results::download::report as say;
-use crate::run::lost::files_of;
 use quorate_core::text::on_one_line;
 use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView};
 use std::collections::BTreeMap;
@@ -11,15 +12,19 @@ use std::ffi::OsString;
 use std::path::Path;
 
 /// Warns of the data files that commands name and do not declare. `dir` is that of the pipeline's file.
-pub fn warn_of_undeclared_files(spec: &PipelineSpec, dir: &Path, env: &[(OsString, OsString)]) {
+pub fn warn_of_undeclared_files(
+    spec: &PipelineSpec,
+    dir: &Path,
+    env: &[(OsString, OsString)],
+    events: &Events,
+) {
     let edition = match spec.is_edition_2() {
         true => "",
         false => "write edition = 2, ",
     };
     for stage in &spec.stages {
         for path in agent::undeclared_files(stage, dir, env) {
-            say(on_one_line(&format!(
-                "warning: stage {} names {}, whose changes repeat no job; if the command reads it, {edition}declare it in files, \
+            events.warn(on_one_line(&format!("stage {} names {}, whose changes repeat no job; if the command reads it, {edition}declare it in files, \
                  and read it from $WORK_FILES_DIR",
                 stage.name,
                 path.display()
@@ -29,13 +34,16 @@ pub fn warn_of_undeclared_files(spec: &PipelineSpec, dir: &Path, env: &[(OsStrin
 }
 
 /// Warns of the parameters whose value is the path of a file. The key of a job covers only that text.
-pub fn warn_of_files_in_params(spec: &PipelineSpec, overrides: &BTreeMap<String, String>) {
+pub(super) fn warn_of_files_in_params(
+    spec: &PipelineSpec,
+    overrides: &BTreeMap<String, String>,
+    events: &Events,
+) {
     for stage in &spec.stages {
         for (name, default) in &stage.params {
             let path = Path::new(overrides.get(name).unwrap_or(default));
             if path.is_absolute() && path.is_file() {
-                say(on_one_line(&format!(
-                    "warning: stage {}: the parameter {name} names {}, whose changes repeat no job; declare it in files",
+                events.warn(on_one_line(&format!("stage {}: the parameter {name} names {}, whose changes repeat no job; declare it in files",
                     stage.name,
                     path.display()
                 )));
@@ -45,20 +53,24 @@ pub fn warn_of_files_in_params(spec: &PipelineSpec, overrides: &BTreeMap<String,
 }
 
 /// Warns of the stages whose work has changed during a run. The stamps are those of the scripts of each stage.
-pub fn warn_of_changed_work(
+pub(super) fn warn_of_changed_work(
     view: &RunView,
-    (before, after): (&[Vec<Stamp>], &[Vec<Stamp>]),
-    is_resumed: bool,
-    has_own_key: bool,
+    before: &[Vec<Stamp>],
+    after: &[Vec<Stamp>],
+    request: &RunRequest,
 ) {
-    let without = match (has_own_key, is_resumed) {
-        (true, _) => " with another --key",
-        (false, true) => " without --resume",
-        (false, false) => "",
+    let events = &request.events;
+    let is_resumed = request.resume.resume;
+    let without = if request.key.is_some() {
+        " with another --key"
+    } else if is_resumed {
+        " without --resume"
+    } else {
+        ""
     };
     for (stage, (before, after)) in view.stages.iter().zip(before.iter().zip(after)) {
         if stage.unpinned {
-            say(format_args!(
+            events.notice(format_args!(
                 "stage {} is not cached, because the digest of its image is unknown, and its workers may have an earlier build of the tag; \
                  pin the image, as in NAME@sha256:DIGEST",
                 stage.name
@@ -74,15 +86,19 @@ pub fn warn_of_changed_work(
         } else {
             continue;
         };
-        say(format_args!(
-            "warning: stage {}: {problem}, so results may be outdated; the same command{without} corrects them{condition}",
+        events.warn(format_args!("stage {}: {problem}, so results may be outdated; the same command{without} corrects them{condition}",
             stage.name
         ));
     }
 }
 
 /// Warns if the results of a run alone exceed the size of the cache.
-pub async fn warn_of_small_cache(spec: &PipelineSpec, run: &Run, store: Option<&Blobs>) {
+pub(super) async fn warn_of_small_cache(
+    spec: &PipelineSpec,
+    run: &Run,
+    store: Option<&Blobs>,
+    events: &Events,
+) {
     let is_cached = spec.stages.iter().any(|it| it.cache == Some(true));
     let Some(max) = spec.cache_max_bytes.filter(|_| is_cached) else {
         return;
@@ -94,8 +110,7 @@ pub async fn warn_of_small_cache(spec: &PipelineSpec, run: &Run, store: Option<&
     }
     let bytes = files.iter().map(|it| it.size).fold(0, u64::saturating_add);
     if bytes > max {
-        say(format_args!(
-            "warning: the results have {bytes} bytes, but cache_max_bytes is {max}, so the next run repeats jobs; raise it in the \
+        events.warn(format_args!("the results have {bytes} bytes, but cache_max_bytes is {max}, so the next run repeats jobs; raise it in the \
              file of the pipeline"
         ));
     }

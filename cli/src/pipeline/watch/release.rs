@@ -1,13 +1,13 @@
 //! Compares a pipeline with its workers in a release of the Helm chart, and names the commands that correct them.
 
 use crate::errors::{Failure, Outcome};
-use crate::pipeline::definition::Definition;
-use crate::pipeline::resume::say;
+use crate::output::Output;
 use crate::tunnel::{self, Kubectl};
 use quorate_core::error::{Hint, Reason};
 use quorate_core::files;
 use quorate_core::text::{hex, on_one_line, shell_word, with_line_feeds};
 use quorate_runner::agent;
+use quorate_runner::definition::Definition;
 use quorate_work_queue::{Name, PipelineSpec};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -35,7 +35,7 @@ struct Source {
 
 /// If the cluster is a release, warns once if it lacks the pipeline in `file`, and fails if it has other scripts. With any cluster,
 /// later advice names this file. Call it after connecting, and after the declared files are hashed.
-pub(crate) async fn compare(file: &str, definition: &Definition) -> Outcome {
+pub(crate) async fn compare(file: &str, definition: &Definition, output: Output) -> Outcome {
     let Some(spec) = definition.spec.as_ref().filter(|_| SOURCE.get().is_none()) else {
         return Ok(());
     };
@@ -53,15 +53,15 @@ pub(crate) async fn compare(file: &str, definition: &Definition) -> Outcome {
     let release = &kubectl.release.name;
     let Some(maps) = list(kubectl, "configmaps", &labels(kubectl, name)).await else {
         if !source.scripts.is_empty() {
-            say(format_args!(
-                "warning: cannot list configmaps, so the release {release} may have other scripts than you"
+            output.warn(format_args!(
+                "cannot list configmaps, so the release {release} may have other scripts than you"
             ));
         }
         return Ok(());
     };
     let Some(map) = maps.iter().find(|it| it["data"]["pipeline"].is_string()) else {
-        say(on_one_line(&format!(
-            "warning: the release {release} has no workers for the pipeline {name}; unless they run elsewhere, run `{}`",
+        output.warn(on_one_line(&format!(
+            "the release {release} has no workers for the pipeline {name}; unless they run elsewhere, run `{}`",
             upgrade(kubectl, name)
         )));
         return Ok(());

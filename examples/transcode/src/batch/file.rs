@@ -3,7 +3,7 @@
 use crate::job::blocking;
 use anyhow::{Context as _, ensure};
 use quorate_core::text::{hex, is_control};
-use quorate_runner::hashes::stamp::{Stamp, sha256};
+use quorate_runner::FileHash;
 use quorate_work_queue::{BlobEntry, Blobs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -84,29 +84,34 @@ impl File {
     /// Returns a text that each later change of the file changes too, if there is one.
     pub(super) fn version(&self) -> Option<String> {
         match self {
-            Self::Local(path) => {
-                let stamp = Some(Stamp::of(&path.metadata().ok()?)).filter(Stamp::settle)?;
-                Some(short_hash(&serde_json::to_vec(&stamp).ok()?))
-            }
+            Self::Local(path) => FileHash::version_of(path),
             Self::Object(_, entry) => Some(entry.version.clone()).filter(|it| !it.is_empty()),
         }
     }
 
     /// Reads the whole file.
     pub(super) async fn content(&self) -> anyhow::Result<Content> {
-        let (version, size) = (self.version(), self.size()?);
-        let sha256 = match self.clone() {
-            Self::Local(path) => blocking(move || sha256(&path)).await,
+        let size = self.size()?;
+        match self.clone() {
+            Self::Local(path) => {
+                let read = blocking(move || FileHash::read(&path)).await;
+                let hash = read.with_context(|| self.unreadable())?;
+                Ok(Content {
+                    size: hash.size,
+                    sha256: hash.sha256,
+                    version: hash.version,
+                })
+            }
             Self::Object(bucket, entry) => {
                 let nowhere = std::fs::File::options().write(true).open("/dev/null")?;
-                Ok(bucket.copy_entry(&entry, nowhere).await?.sha256.to_string())
+                let copy = bucket.copy_entry(&entry, nowhere).await?;
+                Ok(Content {
+                    size,
+                    sha256: copy.sha256.to_string(),
+                    version: self.version(),
+                })
             }
-        };
-        Ok(Content {
-            size,
-            sha256: sha256.with_context(|| self.unreadable())?,
-            version,
-        })
+        }
     }
 
     /// Whether the file has this content. If so, `known` receives its version.

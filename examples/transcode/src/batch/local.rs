@@ -8,14 +8,11 @@ use super::space::{Room, Space, unless_full};
 use crate::ffmpeg::tether;
 use crate::job::start::{self, Film};
 use anyhow::{Context as _, anyhow};
-use quorate_core::log::LogError;
 use quorate_core::text::count;
-use quorate_runner::agent::{self, DisplayMode, JobExecutor};
-use quorate_runner::local;
-use quorate_work_queue::{
-    Blob, Blobs, CancellationToken, Code, Error, Queue, RunId, RunView, StartError, limits,
-};
+use quorate_runner::{LocalHost, Reason};
+use quorate_work_queue::{Blob, Blobs, Code, Error, Queue, RunId, RunView, limits};
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,13 +20,12 @@ use tokio::sync::RwLock;
 
 /// The time between two looks at the jobs of a cancelled run.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// The time in which the commands of the worker end.
-const STOP_MAX: Duration = Duration::from_secs(2);
-/// The time limit of a request. A sync of the log can wait for the copy of a large film.
-const REQUEST_MAX: Duration = Duration::from_secs(600);
+/// The directory of all states, below the current one.
+pub(super) const DIR: &str = ".quorate";
 
 pub(super) struct Local {
     dir: PathBuf,
+    host: LocalHost,
     pub(super) queue: Queue,
     pub(super) blobs: Blobs,
     /// The films that an earlier command has begun.
@@ -46,7 +42,7 @@ pub(super) fn cores() -> usize {
 /// Returns the directory of the state for an output.
 pub(super) fn directory(output: &Path) -> std::io::Result<PathBuf> {
     let hash = short_hash(from_here(output).as_os_str().as_encoded_bytes());
-    std::path::absolute(Path::new(local::DIR).join("transcode").join(hash))
+    std::path::absolute(Path::new(DIR).join("transcode").join(hash))
 }
 
 impl Local {
@@ -64,20 +60,13 @@ impl Local {
         is_wanted: impl Fn(&str) -> bool,
         note: impl Fn(String),
     ) -> anyhow::Result<Self> {
-        local::create(&dir).with_context(|| {
-            format!(
-                "cannot write to {} in this directory; run the command in another one",
-                local::DIR
-            )
+        fs::create_dir_all(&dir).with_context(|| {
+            format!("cannot write to {DIR} in this directory; run the command in another one")
         })?;
-        let queue = Box::pin(local::start(&dir)).await.map_err(|error| match error {
-            StartError::Log(LogError::InUse { owner, .. }) => {
-                anyhow!("the output is in use by another `transcode run`{owner}; wait until it ends, or stop it")
-            }
-            error => anyhow!("{error}\nIf you delete {}, only the chunks of unfinished films are lost.", shown(&dir)),
-        })?;
-        local::recover(&queue, &dir).await?;
-        let blobs = Blobs::open(&local::file_url(&dir.join("blobs")))?;
+        let host = LocalHost::open(&dir)
+            .await
+            .map_err(|error| cannot_open(&dir, &error))?;
+        let queue = host.queue();
         let keys = queue
             .pipelines()
             .await?
@@ -86,8 +75,9 @@ impl Local {
         let (begun, others): (BTreeSet<_>, _) = keys.partition(|it| is_wanted(it));
         let this = Self {
             dir,
-            queue: queue.blobs(blobs.clone()).timeout(REQUEST_MAX),
-            blobs,
+            queue,
+            blobs: host.blobs().clone(),
+            host,
             begun,
             uploads: RwLock::default(),
             space: Space::default(),
@@ -132,18 +122,15 @@ impl Local {
         name: &str,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
-        let stop = CancellationToken::new();
-        let worker = async {
-            let ended = Box::pin(agent::run(&self.queue, self.worker(name)?, stop.clone())).await;
-            ended.context(
+        let command = [tether::this_binary()?.into(), OsString::from("item")];
+        let env = self.worker_env()?;
+        let working = async {
+            let worked = self.host.work(name, command, env, work).await;
+            worked.context(
                 "the worker cannot run in this directory; run the command in one on a local disk",
             )
         };
-        let work = async {
-            let _stop = stop.drop_guard_ref();
-            Ok(work.await)
-        };
-        let (_, outcome) = unless_full(Box::pin(async { tokio::try_join!(worker, work) })).await?;
+        let outcome = unless_full(Box::pin(working)).await?;
         let is_empty = self.queue.pipelines().await.is_ok_and(|it| it.is_empty());
         self.queue.shutdown().await;
         if is_empty {
@@ -160,27 +147,19 @@ impl Local {
         outcome
     }
 
-    fn worker(&self, name: &str) -> anyhow::Result<agent::Config> {
-        // A killed command leaves its temporary files.
+    /// Returns the variables of the commands, and empties their directory for temporary files, which a killed one leaves.
+    fn worker_env(&self) -> anyhow::Result<Vec<(OsString, OsString)>> {
         let temporary = self.dir.join("tmp");
         let _absent = fs::remove_dir_all(&temporary);
         fs::create_dir_all(&temporary)?;
-        let command = vec![tether::this_binary()?.into(), "item".into()];
-        let mut config = agent::Config::new(name, JobExecutor::Command(command));
-        (config.worker, config.slots) = (local::WORKER.to_owned(), cores());
-        config.work_dir = self.dir.join("work");
         // The ffmpeg of the user may need variables such as LD_LIBRARY_PATH.
         let inherited =
             std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"WORK_"));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path = std::env::join_paths(std::env::split_paths(&path).flat_map(std::path::absolute))
             .unwrap_or(path);
-        config.env = Vec::from_iter(
-            inherited.chain([("PATH".into(), path), ("TMPDIR".into(), temporary.into())]),
-        );
-        config.blobs = Some(local::file_url(&self.dir.join("blobs")));
-        (config.drain, config.display) = (STOP_MAX, DisplayMode::Off);
-        Ok(config)
+        let own = [("PATH".into(), path), ("TMPDIR".into(), temporary.into())];
+        Ok(inherited.chain(own).collect())
     }
 
     /// See [`Space::reserve`].
@@ -201,9 +180,9 @@ impl Local {
     }
 
     /// Deletes all copies of a film.
-    pub(super) async fn free(&self, key: &str) -> Result<(), Error> {
+    pub(super) async fn free(&self, key: &str) -> anyhow::Result<()> {
         match self.remove(key).await {
-            Err(error) if error.code != Code::NotFound => Err(error),
+            Err(error) if error.code != Code::NotFound => Err(error.into()),
             _ => self.collect().await,
         }
     }
@@ -240,9 +219,28 @@ impl Local {
         Ok(())
     }
 
-    async fn collect(&self) -> Result<(), Error> {
-        local::finish_sweeps(&self.queue).await?;
+    async fn collect(&self) -> anyhow::Result<()> {
         let _no_upload = self.uploads.write().await;
-        self.queue.collect_blobs(false).await.map(drop)
+        match self.host.collect_blobs().await {
+            Ok(_) => Ok(()),
+            // The caller recognizes a full disk by the error of the queue.
+            Err(error) => Err(error
+                .queue_error()
+                .cloned()
+                .map_or_else(|| error.into(), Into::into)),
+        }
+    }
+}
+
+fn cannot_open(dir: &Path, error: &quorate_runner::Error) -> anyhow::Error {
+    if let Some(error) = error.queue_error() {
+        error.clone().into()
+    } else if error.reason() == Some(Reason::InUse) {
+        anyhow!("the output is in use by another `transcode run`: {error}")
+    } else {
+        anyhow!(
+            "{error}\nIf you delete {}, only the chunks of unfinished films are lost.",
+            shown(dir)
+        )
     }
 }

@@ -1,10 +1,10 @@
 //! Finds the films among the files that the user names.
 
 use super::file::{self, File, shown};
+use super::local;
 use super::output::RECORDS;
 use super::refusal;
 use futures::TryStreamExt as _;
-use quorate_runner::local;
 use quorate_work_queue::{BlobEntry, BlobError, Blobs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;

@@ -1,8 +1,8 @@
 //! The free space on the disk of the local state.
 
+use super::local::DIR;
 use crate::say::size;
 use anyhow::{bail, ensure};
-use quorate_runner::local::DIR;
 use quorate_work_queue::{Code, Error};
 use std::cell::Cell;
 use std::time::{Duration, Instant};

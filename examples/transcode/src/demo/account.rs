@@ -6,7 +6,7 @@ use crate::film::verify::Check;
 use crate::item::Made;
 use crate::job::history::{self, Kind};
 use quorate_work_queue::RunView;
-use quorate_work_queue::machine::{AttemptOutcome, JobView, State};
+use quorate_work_queue::{AttemptOutcome, JobView, State};
 use std::collections::BTreeSet;
 
 /// Audits the jobs of a film against its plan.

@@ -31,8 +31,8 @@ use cluster::{Cluster, Site};
 use crashes::Crashes;
 use pulse::Pulse;
 use quorate_work_queue::Blobs;
+use quorate_work_queue::Settings as QueueSettings;
 use quorate_work_queue::client::Config;
-use quorate_work_queue::machine::Settings as QueueSettings;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -272,4 +272,9 @@ fn lock(dir: &Path) -> anyhow::Result<File> {
             dir.display()
         ),
     }
+}
+
+/// Runs a node of the demo's queue, with the settings in the environment.
+pub fn serve() -> std::process::ExitCode {
+    quorate_work_queue::server::PROGRAM.main()
 }

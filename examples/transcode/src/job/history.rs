@@ -3,9 +3,8 @@
 use super::start::{Film, LABEL};
 use crate::item::{ENCODE, EXIT_UNREADABLE, Piece, SPLIT};
 use quorate_core::error::Error;
-use quorate_runner::agent::EXIT_DEAD_ERROR;
-use quorate_work_queue::JobFilter;
-use quorate_work_queue::machine::{Attempt, AttemptOutcome, JobView, State};
+use quorate_core::legacy;
+use quorate_work_queue::{Attempt, AttemptOutcome, JobFilter, JobView, State};
 
 /// Maximum length of a reason, in characters.
 const REASON_MAX: usize = 600;
@@ -90,8 +89,7 @@ pub fn seconds(attempt: &Attempt) -> Option<f64> {
 pub(crate) fn refusal(view: &JobView) -> Option<&str> {
     let Some(last) = view.attempts.last() else {
         // The leader has shortened the history, so only the error shows the exit code.
-        let cause = view.last_error.strip_prefix(EXIT_DEAD_ERROR)?;
-        return Some(cause.strip_prefix(": ").unwrap_or(&view.last_error));
+        return legacy::refusal_in(&view.last_error);
     };
     let said = last.log_tail.trim().lines().last().unwrap_or(&last.error);
     (last.exit_code == Some(EXIT_UNREADABLE.into())).then_some(said)
@@ -130,7 +128,10 @@ mod tests {
 
     #[test]
     fn a_job_without_its_attempts_keeps_its_refusal_and_its_reason() {
-        let refused = shortened(&format!("{EXIT_DEAD_ERROR}: no video stream"));
+        let refused = shortened(&format!(
+            "{}: no video stream",
+            legacy::NO_ATTEMPT_CAN_SUCCEED
+        ));
         assert_eq!(refusal(&refused), Some("no video stream"));
         let failed = shortened("disk full");
         assert_eq!(refusal(&failed), None);

@@ -8,7 +8,7 @@ use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{self, ContainerSpec, Pattern, Shutdown};
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_runner::agent::{self, DisplayMode, Helper, JobExecutor, supervisor};
-use quorate_work_queue::machine::State;
+use quorate_work_queue::State;
 use quorate_work_queue::node::QueueNode;
 use quorate_work_queue::{Blobs, Queue};
 use std::ffi::OsString;

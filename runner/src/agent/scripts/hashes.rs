@@ -1,39 +1,28 @@
 //! Hashes the scripts of a command, and reads only those that may have changed.
 
 use super::{Lookup, Script, Scripts};
-use crate::hashes::stamp::{Stamp, sha256};
+use crate::hashes::HashCache;
+use crate::hashes::stamp::Stamp;
 use quorate_core::lock;
 use quorate_work_queue::internal::blocking;
 use quorate_work_queue::machine::RunId;
-use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// Exceeds the longest tick of a file system's clock. A file with a younger stamp can change without getting another one.
-const TICK_MAX: Duration = Duration::from_secs(3);
 /// How long the jobs of a run share one search for scripts, which costs more than the rest of a cache hit.
 const SEARCH_VALID: Duration = Duration::from_secs(1);
 
 /// The scripts of a command at one time, each with its stamp and a text that identifies its content.
 pub(in crate::agent) type Snapshot = Vec<(Script, Stamp, String)>;
 
-struct Hashed {
-    stamp: Stamp,
-    /// When the stamp was first seen. This also tells its age if the clock of the file system is ahead.
-    seen: Instant,
-    /// `None` until the file was read after the tick of its stamp.
-    hash: Option<String>,
-}
-
 /// The scripts of a command, and what is known about their contents.
 pub(in crate::agent) struct ScriptHashes {
     pub(in crate::agent) scripts: Scripts,
     search: Mutex<Option<(RunId, Instant, Vec<Script>)>>,
-    /// The words of the command bound its size. Only threads that may block lock it.
-    hashed: Mutex<BTreeMap<PathBuf, Hashed>>,
+    /// The words of the command bound its size. Only threads that may block lock it, so that one of them reads a changed program for all.
+    hashed: Mutex<HashCache>,
 }
 
 impl ScriptHashes {
@@ -75,25 +64,19 @@ impl ScriptHashes {
     }
 
     fn hash(&self, script: Script) -> Option<(Script, Stamp, String)> {
-        let mut all = lock(&self.hashed);
+        let hashed = lock(&self.hashed);
         let metadata = script
             .path
             .metadata()
             .ok()
             .filter(std::fs::Metadata::is_file)?;
         let stamp = Stamp::of(&metadata);
-        let known = all.remove(&script.path).filter(|it| it.stamp == stamp);
-        let (seen, hash) = known.map_or((Instant::now(), None), |it| (it.seen, it.hash));
-        let is_settled = stamp.age().max(seen.elapsed()) > TICK_MAX;
-        let hash = hash.or_else(|| sha256(&script.path).ok());
-        let content = match &hash {
-            Some(hash) if script.lookup == Lookup::Copied => hash.clone(),
+        let content = match hashed.hash_blocking(&script.path, stamp).ok() {
+            Some(hash) if script.lookup == Lookup::Copied => hash.to_string(),
             Some(hash) => format!("{hash} {}", metadata.mode() & 0o111 != 0),
             // A program can be executable without being readable.
             None => format!("{stamp:?}"),
         };
-        let hash = hash.filter(|_| is_settled);
-        all.insert(script.path.clone(), Hashed { stamp, seen, hash });
         Some((script, stamp, content))
     }
 }

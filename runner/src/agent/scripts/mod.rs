@@ -223,8 +223,8 @@ impl Scripts {
     }
 }
 
-fn has_extension(word: &str) -> bool {
-    let extension = Path::new(word).extension().unwrap_or_default();
+pub(crate) fn has_extension(word: impl AsRef<Path>) -> bool {
+    let extension = word.as_ref().extension().unwrap_or_default();
     EXTENSIONS
         .iter()
         .any(|it| extension.eq_ignore_ascii_case(it))

@@ -1,11 +1,12 @@
 //! Examines and changes the files of the directory. It follows no link below it.
 
-use super::names::Wanted;
-use super::plan::{Facts, Found, Plan, parents};
+use super::names::ResultFile;
+use super::plan::{FilesOnDisk, Found, Plan, parents};
 use super::record::{Files, is_allowed};
 use crate::error::{Error, Result};
+use crate::event::Events;
 use crate::hashes::stamp::{Stamp, sha256};
-use crate::results::download::{self, DOWNLOADS_MAX, Staging, report};
+use crate::results::download::{self, DOWNLOADS_MAX, Staging};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::system::{sync_all, sync_dir};
 use quorate_work_queue::Blobs;
@@ -20,7 +21,7 @@ const LOCK_TRIES: usize = 6_000;
 const LOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until no other process updates the directory. The lock ends when the file is closed.
-pub(super) async fn lock(dir: &Path) -> Result<File> {
+pub(super) async fn lock(dir: &Path, events: &Events) -> Result<File> {
     let file = File::open(dir).map_err(|error| download::unusable(dir, error))?;
     let busy = format!("another process writes results to {}", dir.display());
     for tried in 0..LOCK_TRIES {
@@ -29,7 +30,7 @@ pub(super) async fn lock(dir: &Path) -> Result<File> {
             return Ok(file);
         }
         if tried == 0 {
-            report(format!("waiting, because {busy}"));
+            events.notice(format!("waiting, because {busy}"));
         }
         tokio::time::sleep(LOCK_INTERVAL).await;
     }
@@ -41,10 +42,10 @@ pub(super) async fn lock(dir: &Path) -> Result<File> {
 /// Finds what the directory has. It reads only files whose stamp is unknown, and that the run may change.
 pub(super) fn examine<'a>(
     dir: &Path,
-    wanted: &'a [Wanted<'a>],
+    wanted: &'a [ResultFile<'a>],
     recorded: &'a Files,
     released: &'a BTreeSet<&'a str>,
-) -> Facts<'a> {
+) -> FilesOnDisk<'a> {
     let results = BTreeSet::from_iter(
         wanted
             .iter()
@@ -95,7 +96,7 @@ pub(super) fn examine<'a>(
         };
         found.insert(path, here);
     }
-    Facts {
+    FilesOnDisk {
         wanted,
         recorded,
         released,
@@ -125,7 +126,7 @@ fn has_only_recorded(dir: &Path, path: &str, recorded: &Files) -> bool {
 /// Executes a plan.
 pub(super) struct Writer<'a> {
     pub(super) dir: &'a Path,
-    pub(super) facts: &'a Facts<'a>,
+    pub(super) facts: &'a FilesOnDisk<'a>,
     pub(super) staging: &'a Staging,
     pub(super) store: Option<&'a Blobs>,
 }
@@ -135,8 +136,11 @@ impl Writer<'_> {
     pub(super) async fn apply(&self, plan: &Plan<'_>) -> Result<Files> {
         plan.clear.iter().try_for_each(|path| self.remove(path))?;
         let mut files = plan.files.clone();
-        let writes = stream::iter(&plan.write).map(|file| self.write(file));
-        let stamps: Vec<Stamp> = writes.buffered(DOWNLOADS_MAX).try_collect().await?;
+        let writes: Vec<_> = plan.write.iter().map(|file| self.write(file)).collect();
+        let stamps: Vec<Stamp> = stream::iter(writes)
+            .buffered(DOWNLOADS_MAX)
+            .try_collect()
+            .await?;
         for (file, stamp) in plan.write.iter().zip(stamps) {
             files.insert(file.path.clone(), vec![file.claim(Some(stamp))]);
         }
@@ -150,7 +154,7 @@ impl Writer<'_> {
         Ok(files)
     }
 
-    async fn write(&self, file: &Wanted<'_>) -> Result<Stamp> {
+    async fn write(&self, file: &ResultFile<'_>) -> Result<Stamp> {
         let to = self.dir.join(&file.path);
         let failed = |error: io::Error| Error::file(&to, error);
         let new = self.staging.fetch(file.content, self.store).await?;

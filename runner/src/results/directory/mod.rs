@@ -13,39 +13,31 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+use super::{RunResults, WrittenFile};
 use crate::error::{Error, Result};
+use crate::event::Events;
 use crate::hashes::stamp::sha256;
-use crate::inputs::origin::common_dir;
+use crate::inputs::paths::common_dir;
 use crate::results::download::{self, Content, Staging};
-use names::{Origin, Wanted};
+use names::{Origin, ResultFile};
 use quorate_core::text::hex;
-use quorate_work_queue::{Blob, Blobs, Item, ItemView, Name, PipelineSpec, RunState, RunView};
+use quorate_work_queue::{Blobs, Item, ItemView, Name, RunState};
 use record::{NO_INPUT, Record, Source};
 use root::{Root, absolute};
-use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The results of one pipeline in a directory.
-pub struct Directory<'a> {
-    pub path: &'a Path,
-    pub pipeline: &'a Name,
-    pub prunes: bool,
+pub(super) struct Directory<'a> {
+    pub(super) path: &'a Path,
+    pub(super) pipeline: &'a Name,
+    pub(super) prunes: bool,
     /// The root that the arguments of the run imply, if they are known.
-    pub root: Option<&'a Path>,
+    pub(super) root: Option<&'a Path>,
     /// The absolute paths of the input files of the run, if they are known.
-    pub inputs: Option<&'a [PathBuf]>,
-}
-
-/// The results that a run has.
-pub struct RunResults {
-    pub view: RunView,
-    pub spec: PipelineSpec,
-    pub items: Vec<ItemView>,
-    /// The files of each item.
-    pub files: Vec<Vec<Blob>>,
-    pub store: Option<Blobs>,
+    pub(super) inputs: Option<&'a [PathBuf]>,
+    pub(super) events: &'a Events,
 }
 
 /// The part of the directory that a run brings up to date.
@@ -59,22 +51,22 @@ struct Scope {
 
 impl Directory<'_> {
     /// Fails if the record is damaged, or does not fit the inputs.
-    pub fn check(&self) -> Result<()> {
+    pub(super) fn check(&self) -> Result<()> {
         self.find_root(&Record::read(self.path, self.pipeline)?, &[])
             .map(drop)
     }
 
-    /// Writes the results, and returns a document for each file.
-    pub async fn update(&self, run: &RunResults) -> Result<Vec<Value>> {
+    /// Writes the results, and returns each file that they have.
+    pub(super) async fn update(&self, run: &RunResults) -> Result<Vec<WrittenFile>> {
         download::create_dir(self.path)?;
-        let _lock = disk::lock(self.path).await?;
+        let _lock = disk::lock(self.path, self.events).await?;
         let record = Record::read(self.path, self.pipeline)?;
         let (scope, origins) = self.scope(&record, run)?;
         let wanted = names::wanted(&run.items, &run.files, &origins);
         if record.files.is_empty() {
             // The pipeline may have written here before it had an edition.
             let own = BTreeSet::from_iter(wanted.iter().map(|it| Path::new(&it.path)));
-            crate::results::warnings::of_other_runs(self.path, &own, false);
+            crate::results::warnings::of_other_runs(self.path, &own, false, self.events);
         }
         self.write(&record, &scope, wanted, run.store.as_ref())
             .await
@@ -161,9 +153,9 @@ impl Directory<'_> {
         &self,
         old: &Record,
         scope: &Scope,
-        mut wanted: Vec<Wanted<'_>>,
+        mut wanted: Vec<ResultFile<'_>>,
         store: Option<&Blobs>,
-    ) -> Result<Vec<Value>> {
+    ) -> Result<Vec<WrittenFile>> {
         let (dir, staging) = (self.path, &Staging::create(self.path)?);
         for file in &mut wanted {
             file.sha256 = hash(file.content, staging, store).await?;
@@ -214,11 +206,14 @@ impl Directory<'_> {
         let is_unknown =
             |input: &str| !scope.is_complete && (self.inputs.is_none() || input == NO_INPUT);
         let own = covered(false);
-        summary::print(dir, &facts, &plan, |it| is_unknown(it) || own.contains(it))?;
-        let documents = wanted.iter();
-        Ok(documents
-            .map(|it| json!({"path": dir.join(&it.path).to_string_lossy(), "index": it.index}))
-            .collect())
+        summary::report(dir, &facts, &plan, self.events, |it| {
+            is_unknown(it) || own.contains(it)
+        })?;
+        let written = wanted.iter().map(|file| WrittenFile {
+            path: dir.join(&file.path),
+            index: file.index,
+        });
+        Ok(written.collect())
     }
 }
 

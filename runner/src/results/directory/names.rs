@@ -7,7 +7,7 @@ use quorate_work_queue::{Blob, ItemView, Name, PipelineSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A file that the directory should have.
-pub(super) struct Wanted<'a> {
+pub(super) struct ResultFile<'a> {
     pub(super) path: String,
     /// A path below the root, or [`NO_INPUT`].
     pub(super) input: &'a str,
@@ -46,7 +46,7 @@ pub(super) fn wanted<'a>(
     items: &'a [ItemView],
     files: &'a [Vec<Blob>],
     origins: &'a [Origin],
-) -> Vec<Wanted<'a>> {
+) -> Vec<ResultFile<'a>> {
     let mut wanted = Vec::new();
     for (index, ((ItemView { item, .. }, files), origin)) in
         (0..).zip(items.iter().zip(files).zip(origins))
@@ -61,7 +61,7 @@ pub(super) fn wanted<'a>(
         };
         let dir = &input[..start_of_name(input)];
         let named = download::named((&name, payload), files, prefix);
-        wanted.extend(named.map(|(name, content)| Wanted {
+        wanted.extend(named.map(|(name, content)| ResultFile {
             path: format!("{dir}{name}"),
             input,
             index,
@@ -78,7 +78,7 @@ fn start_of_name(path: &str) -> usize {
 }
 
 /// Numbers the payloads of one input that have the same name, such as emitted lines. No command can choose their names.
-fn number_payloads(wanted: &mut [Wanted<'_>]) {
+fn number_payloads(wanted: &mut [ResultFile<'_>]) {
     let mut groups = BTreeMap::<_, Vec<&mut String>>::new();
     for file in wanted
         .iter_mut()

@@ -1,6 +1,6 @@
 //! Decides which files are written and removed. It does no I/O.
 
-use super::names::Wanted;
+use super::names::ResultFile;
 use super::record::{Claim, Files, NO_INPUT, is_allowed};
 use crate::hashes::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +19,8 @@ pub(super) enum Found {
 }
 
 /// Everything that the plan depends on.
-pub(super) struct Facts<'a> {
-    pub(super) wanted: &'a [Wanted<'a>],
+pub(super) struct FilesOnDisk<'a> {
+    pub(super) wanted: &'a [ResultFile<'a>],
     pub(super) recorded: &'a Files,
     /// The inputs whose files are removed unless they are wanted.
     pub(super) released: &'a BTreeSet<&'a str>,
@@ -32,10 +32,10 @@ pub(super) struct Facts<'a> {
 pub(super) struct Plan<'a> {
     /// The paths that are removed before the writes, because a file becomes a directory or the reverse.
     pub(super) clear: BTreeSet<&'a str>,
-    pub(super) write: Vec<&'a Wanted<'a>>,
+    pub(super) write: Vec<&'a ResultFile<'a>>,
     /// The paths that are removed after the writes. For a missing file, only its empty parents are.
     pub(super) remove: Vec<&'a str>,
-    pub(super) unchanged: Vec<&'a Wanted<'a>>,
+    pub(super) unchanged: Vec<&'a ResultFile<'a>>,
     /// The results that cannot be written, with the reason and the remedy.
     pub(super) blocked: BTreeMap<&'a str, String>,
     /// The former results that stay because they were edited.
@@ -59,7 +59,7 @@ fn describe(input: &str) -> &str {
     }
 }
 
-impl Wanted<'_> {
+impl ResultFile<'_> {
     pub(super) fn claim(&self, stamp: Option<Stamp>) -> Claim {
         Claim {
             input: self.input.to_owned(),
@@ -70,7 +70,7 @@ impl Wanted<'_> {
     }
 }
 
-impl<'a> Facts<'a> {
+impl<'a> FilesOnDisk<'a> {
     pub(super) fn plan(&self) -> Plan<'a> {
         let mut plan = Plan::default();
         let wanted = self.by_path(&mut plan);
@@ -142,7 +142,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns one result for each path, and blocks those that collide.
-    fn by_path(&self, plan: &mut Plan<'a>) -> BTreeMap<&'a str, &'a Wanted<'a>> {
+    fn by_path(&self, plan: &mut Plan<'a>) -> BTreeMap<&'a str, &'a ResultFile<'a>> {
         let by_path = BTreeMap::from_iter(self.wanted.iter().map(|it| (it.path.as_str(), it)));
         for file in self.wanted {
             let paths = parents(&file.path).chain([file.path.as_str()]);
@@ -164,7 +164,7 @@ impl<'a> Facts<'a> {
         by_path
     }
 
-    fn plan_result(&self, file: &'a Wanted<'a>, plan: &mut Plan<'a>) -> Result<(), String> {
+    fn plan_result(&self, file: &'a ResultFile<'a>, plan: &mut Plan<'a>) -> Result<(), String> {
         let path = file.path.as_str();
         if !is_allowed(path) {
             return Err(format!(

@@ -1,8 +1,8 @@
 //! Reports what an update of the directory has done.
 
-use super::plan::{Facts, Plan};
+use super::plan::{FilesOnDisk, Plan};
 use crate::error::{Error, Result};
-use crate::results::download::{report, warn};
+use crate::event::Events;
 use quorate_core::text::count;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,15 +10,16 @@ use std::path::Path;
 /// The limit on the files that a message names, so that it fits on a screen.
 const NAMED_MAX: usize = 20;
 
-/// Prints the summary, and fails if a result is blocked. `is_of_run` says whether an input may belong to the run.
-pub(super) fn print(
+/// Reports the summary, and fails if a result is blocked. `is_of_run` says whether an input may belong to the run.
+pub(super) fn report(
     dir: &Path,
-    facts: &Facts<'_>,
+    facts: &FilesOnDisk<'_>,
     plan: &Plan<'_>,
+    events: &Events,
     is_of_run: impl Fn(&str) -> bool,
 ) -> Result<()> {
     for path in plan.edited.iter().take(NAMED_MAX) {
-        warn(format!(
+        events.warn(format!(
             "{} is no longer a result, but stays because it was edited",
             dir.join(path).display()
         ));
@@ -42,7 +43,7 @@ pub(super) fn print(
     ] {
         parts.extend((number > 0).then(|| format!("{number} {what}")));
     }
-    report(format!("{}: {}", dir.display(), parts.join(", ")));
+    events.notice(format!("{}: {}", dir.display(), parts.join(", ")));
     if plan.blocked.is_empty() {
         return Ok(());
     }

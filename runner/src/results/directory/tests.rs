@@ -1,6 +1,7 @@
 //! Tests sequences of updates. The word `INPUT:PATH=CONTENT` is a result, and `INPUT` alone is an input without one.
 
 use super::*;
+use quorate_work_queue::Blob;
 use std::fs;
 
 struct Site(tempfile::TempDir);
@@ -44,7 +45,7 @@ impl Site {
                     "!" => Content::File(&lost),
                     text => Content::Result(text.as_bytes()),
                 };
-                wanted.push(Wanted {
+                wanted.push(ResultFile {
                     path: path.into(),
                     input,
                     index: 0,
@@ -70,6 +71,7 @@ impl Site {
             prunes: mode == Mode::Prune,
             root: None,
             inputs: None,
+            events: &Events::ignored(),
         };
         let record = Record::read(path, pipeline).unwrap();
         let written = Box::pin(directory.write(&record, &scope, wanted, None)).await;
@@ -196,8 +198,9 @@ async fn an_interrupted_update_is_repaired_by_one_with_other_results() {
 #[tokio::test]
 async fn a_second_update_waits_for_the_first() {
     let dir = tempfile::tempdir().unwrap();
-    let first = disk::lock(dir.path()).await.unwrap();
-    assert!(futures::FutureExt::now_or_never(disk::lock(dir.path())).is_none());
+    let events = Events::ignored();
+    let first = disk::lock(dir.path(), &events).await.unwrap();
+    assert!(futures::FutureExt::now_or_never(disk::lock(dir.path(), &events)).is_none());
     drop(first);
-    disk::lock(dir.path()).await.unwrap();
+    disk::lock(dir.path(), &events).await.unwrap();
 }

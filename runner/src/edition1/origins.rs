@@ -1,35 +1,12 @@
-//! The labels by which an item names the input file from which it comes.
+//! The labels by which an item names the input file from which it comes, in edition 1.
 
 use crate::inputs::Item as Input;
+use crate::inputs::paths::common_dir;
 use quorate_work_queue::{Item, RunView, limits};
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
-
-/// Returns the path of the input among the labels of an item or a job.
-pub fn input_of(labels: &[(Arc<str>, Arc<str>)]) -> Option<&str> {
-    let found = labels.iter().find(|(key, _)| &**key == Item::INPUT);
-    found.map(|(_, path)| &**path)
-}
-
-/// Returns the deepest directory that contains all these files.
-pub fn common_dir(files: impl IntoIterator<Item: AsRef<Path>>) -> PathBuf {
-    let dirs = files.into_iter().map(|file| {
-        let dir = file.as_ref().parent();
-        dir.map(Path::to_owned).unwrap_or_default()
-    });
-    let common = dirs.reduce(|mut common, dir| {
-        while !dir.starts_with(&common) {
-            if !common.pop() {
-                return PathBuf::new();
-            }
-        }
-        common
-    });
-    common.unwrap_or_default()
-}
 
 /// Labels the items of one run.
-pub struct Origins {
+pub(crate) struct Origins {
     /// The current directory if it contains all inputs, and otherwise empty. The labels are relative to it.
     base: PathBuf,
     /// The common directory of the inputs, unless each of them is directly in it. The results alone cannot reveal it, because a
@@ -38,7 +15,7 @@ pub struct Origins {
 }
 
 impl Origins {
-    pub fn of(inputs: &[Input]) -> Self {
+    pub(crate) fn of(inputs: &[Input]) -> Self {
         let paths = Vec::from_iter(inputs.iter().filter_map(path_of));
         let root = common_dir(&paths);
         let current = std::env::current_dir().ok();
@@ -52,12 +29,12 @@ impl Origins {
     }
 
     /// Returns `None` at machine level 1, where the labels would count toward the limit of the items that jobs emit.
-    pub fn within(self, run: &RunView) -> Option<Self> {
+    pub(crate) fn within(self, run: &RunView) -> Option<Self> {
         run.fingerprint.map(|_| self)
     }
 
     /// Adds the labels to the item of each input that is a file, as far as they fit into the limits.
-    pub fn label(&self, mut items: Vec<Item>, inputs: &[Input]) -> Vec<Item> {
+    pub(crate) fn label(&self, mut items: Vec<Item>, inputs: &[Input]) -> Vec<Item> {
         for (item, path) in items.iter_mut().zip(inputs.iter().map(path_of)) {
             if path.is_some_and(|path| self.add(item, Item::INPUT, &path))
                 && let Some(root) = &self.root
@@ -93,19 +70,6 @@ fn path_of(input: &Input) -> Option<PathBuf> {
 mod tests {
     use super::*;
     use crate::inputs::source::File;
-
-    #[test]
-    fn the_common_directory_consists_of_whole_names() {
-        for (files, dir) in [
-            (&["in/2025/a", "in/2026/a"][..], "in"),
-            (&["in/a"], "in"),
-            (&["a", "in/b"], ""),
-            (&["/x/a", "/y/a"], "/"),
-            (&["/x/a", "y/a"], ""),
-        ] {
-            assert_eq!(common_dir(files), Path::new(dir), "{files:?}");
-        }
-    }
 
     #[test]
     fn an_item_gets_only_the_labels_for_which_it_has_room() {

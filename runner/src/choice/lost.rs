@@ -18,7 +18,12 @@ const CHECKS_MAX: usize = 32;
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Whether a result, or the input of a job that is not completed, is known to be missing. What cannot be read counts as present.
-pub async fn has_lost_files(queue: &Queue, store: &Blobs, run: &Run, view: &RunView) -> bool {
+pub(crate) async fn has_lost_files(
+    queue: &Queue,
+    store: &Blobs,
+    run: &Run,
+    view: &RunView,
+) -> bool {
     let mut files = files_of(run.results()).await;
     files.extend(inputs_of(queue, &open_jobs(queue, view).await).await);
     lacks_any(store, &files).await
@@ -26,7 +31,7 @@ pub async fn has_lost_files(queue: &Queue, store: &Blobs, run: &Run, view: &RunV
 
 /// Waits until a worker has returned a job whose input is missing. Workers would keep returning it for hours, because another one
 /// may have the file.
-pub async fn until_lost(queue: &Queue, store: Option<Blobs>, run: &Run) -> Error {
+pub(crate) async fn until_lost(queue: &Queue, store: Option<Blobs>, run: &Run) -> Error {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if let Some(store) = &store
@@ -106,8 +111,8 @@ async fn lacks_any(store: &Blobs, files: &[Blob]) -> bool {
         Ok(files) => files,
         Err(error) => return matches!(error, BlobError::Missing { .. }),
     };
-    let checks = stream::iter(&files).map(|file| store.contains(file));
-    let mut checks = checks.buffer_unordered(CHECKS_MAX);
+    let checks: Vec<_> = files.iter().map(|file| store.contains(file)).collect();
+    let mut checks = stream::iter(checks).buffer_unordered(CHECKS_MAX);
     while let Some(found) = checks.next().await {
         match found {
             Ok(false) => return true,
@@ -119,7 +124,7 @@ async fn lacks_any(store: &Blobs, files: &[Blob]) -> bool {
 }
 
 /// Returns the files of the items that can be read.
-pub async fn files_of(items: impl Stream<Item = Result<ItemView, QueueError>>) -> Vec<Blob> {
+pub(crate) async fn files_of(items: impl Stream<Item = Result<ItemView, QueueError>>) -> Vec<Blob> {
     let (mut items, mut files) = (Box::pin(items.take(ITEMS_MAX)), Vec::new());
     while let Some(Ok(view)) = items.next().await {
         files.extend(view.item.inputs);

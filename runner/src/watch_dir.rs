@@ -4,17 +4,16 @@
 //! the run is removed. Files that are older than the window are ignored, so that an untouched file starts no second run when its
 //! key has expired.
 
-use crate::errors::{Failure, Outcome};
-use crate::runtime::Readiness;
+use crate::edition1::Origins;
+use crate::error::{Error, Result};
+use crate::hashes::key;
+use crate::inputs::paths::{Here, item_of};
+use crate::inputs::pattern::PathFilter;
+use crate::inputs::source::File;
+use crate::inputs::{Item as Input, Items};
 use futures::TryStreamExt as _;
-use quorate_runner::inputs::Item as Input;
-use quorate_runner::inputs::items::{Items, key};
-use quorate_runner::inputs::origin::Origins;
-use quorate_runner::inputs::paths::{Here, item_of};
-use quorate_runner::inputs::pattern::PathFilter;
-use quorate_runner::inputs::source::File;
 use quorate_work_queue::{
-    Blob, BlobEntry, Blobs, Code, Error, Item, Name, NewRun, Queue, Run, RunState,
+    Blob, BlobEntry, Blobs, Code, Error as QueueError, Item, Name, NewRun, Queue, Run, RunState,
 };
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -26,23 +25,21 @@ use tokio::time::Instant;
 const FILES_MAX: usize = 1_000_000;
 
 /// A running watcher.
-pub(crate) struct Watcher {
+pub struct Watcher {
     /// The directory or prefix that is scanned.
-    pub(crate) watched: Blobs,
+    pub watched: Blobs,
     /// Its name on the command line.
-    pub(crate) dir: String,
-    pub(crate) pattern: Option<PathFilter>,
-    pub(crate) queue: Queue,
+    pub dir: String,
+    pub pattern: Option<PathFilter>,
+    pub queue: Queue,
     /// The blob store from which workers fetch files.
-    pub(crate) store: Blobs,
-    pub(crate) pipeline: Name,
-    pub(crate) items: Items,
-    pub(crate) interval: Duration,
+    pub store: Blobs,
+    pub pipeline: Name,
+    pub items: Items,
+    pub interval: Duration,
     /// The time for which a file must be unchanged before its run starts.
-    pub(crate) settle: Duration,
-    pub(crate) window: Duration,
-    /// Reports whether the last scan has reached the directory and the cluster.
-    pub(crate) status: Readiness,
+    pub settle: Duration,
+    pub window: Duration,
 }
 
 /// A version of a file.
@@ -58,8 +55,9 @@ struct Version {
 }
 
 impl Watcher {
-    /// Scans until the future is dropped. A problem is logged when it begins and when it ends.
-    pub(crate) async fn run(self) {
+    /// Scans until the future is dropped. A problem is logged when it begins and when it ends. `report` receives the problem
+    /// of each scan, if it has one.
+    pub async fn run(self, report: impl Fn(Option<String>)) {
         let (mut files, mut last) = (BTreeMap::new(), None);
         loop {
             let problem = self.scan(&mut files).await.err();
@@ -68,7 +66,7 @@ impl Watcher {
                 None => tracing::info!("the watcher works again"),
                 Some(error) => tracing::warn!(error, "cannot start runs; retrying"),
             }
-            self.status.set(problem.clone());
+            report(problem.clone());
             last = problem;
             tokio::time::sleep(self.interval).await;
         }
@@ -150,7 +148,7 @@ impl Watcher {
 
     /// Starts the run for this file, or finds it by its key. Returns it if it still waits for the file. This comes before the
     /// upload, so that a watcher that restarts does not upload the files of earlier runs again.
-    async fn start(&self, entry: &BlobEntry) -> Result<Option<Run>, Error> {
+    async fn start(&self, entry: &BlobEntry) -> Result<Option<Run>, QueueError> {
         // A local file keeps its modification time when it is moved into the directory, but not its status change time.
         // `chmod` also sets the latter, and cannot be distinguished from a move. The key omits it, so that `chmod` starts no
         // run within the window.
@@ -200,7 +198,7 @@ impl Watcher {
     }
 
     /// Returns the item of a file in edition 2, without its blob. Its root is the watched directory.
-    fn item(&self, entry: &BlobEntry) -> Outcome<Item> {
+    fn item(&self, entry: &BlobEntry) -> Result<Item> {
         let (path, root) = match self.watched.root() {
             Some(real) => {
                 let named = if self.dir.contains("://") {
@@ -221,10 +219,10 @@ impl Watcher {
             }
         };
         let (size, blob) = (entry.size, None);
-        Ok(item_of(&self.items, 0, File { path, size, blob }, &root)?)
+        item_of(&self.items, 0, File { path, size, blob }, &root)
     }
 
-    async fn feed(&self, run: &Run, entry: &BlobEntry) -> Outcome {
+    async fn feed(&self, run: &Run, entry: &BlobEntry) -> Result<()> {
         let (url, root) = (self.watched.url(&entry.name), self.watched.root());
         let path = root.map_or_else(|| url.clone().into(), |root| root.join(&entry.name));
         let view = run.view().await?;
@@ -239,7 +237,7 @@ impl Watcher {
                 let nowhere = std::fs::File::options().write(true).open("/dev/null");
                 let read = self
                     .watched
-                    .copy_entry(entry, nowhere.map_err(Failure::config)?);
+                    .copy_entry(entry, nowhere.map_err(Error::config)?);
                 Blob {
                     uri: name.into(),
                     ..read.await?
@@ -253,9 +251,9 @@ impl Watcher {
             // The writer of the directory may have replaced the file with a link since the scan.
             (None, Some(root)) => self.queue.upload_below(root, &entry.name).await?,
             (None, None) => {
-                let dir = tempfile::tempdir().map_err(Failure::config)?;
+                let dir = tempfile::tempdir().map_err(Error::config)?;
                 let copy = dir.path().join(path.file_name().unwrap_or_default());
-                let file = std::fs::File::create(&copy).map_err(Failure::config)?;
+                let file = std::fs::File::create(&copy).map_err(Error::config)?;
                 self.watched.copy_entry(entry, file).await?;
                 self.queue.upload(&copy).await?
             }
@@ -265,7 +263,7 @@ impl Watcher {
                 .symlink_metadata()
                 .and_then(|it| Ok((it.len(), it.modified()?)));
             if now.ok() != Some((entry.size, entry.modified)) {
-                return Err(Failure::config("it has changed during the upload"));
+                return Err(Error::config("it has changed during the upload"));
             }
         }
         if let Some(mut item) = item {
@@ -283,7 +281,7 @@ impl Watcher {
 }
 
 /// Returns the run if it still waits for its file.
-async fn if_open(run: Run, file: &str) -> Result<Option<Run>, Error> {
+async fn if_open(run: Run, file: &str) -> Result<Option<Run>, QueueError> {
     let view = match run.view().await {
         Err(error) if error.code == Code::NotFound => return Ok(None),
         view => view?,
@@ -298,7 +296,7 @@ async fn if_open(run: Run, file: &str) -> Result<Option<Run>, Error> {
 ///
 /// The file can still arrive between the two requests, because the cluster has no conditional cancellation. Closing the run at
 /// index 0 would be atomic, but the run would then complete without its file, and keep its key.
-async fn cancel_if_empty(run: &Run) -> Result<(), Error> {
+async fn cancel_if_empty(run: &Run) -> Result<(), QueueError> {
     match run.view().await {
         Ok(view) if view.open && view.items == 0 => run.cancel().await,
         Err(error) if error.code != Code::NotFound => Err(error),
@@ -309,8 +307,6 @@ async fn cancel_if_empty(run: &Run) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::items::ItemOptions;
-    use clap::{Args as _, FromArgMatches as _};
     use quorate_work_queue::{PipelineSpec, Stage, StageKind};
 
     /// Returns a watcher and its files, each of which has an open run, as after a failed attempt to add the file.
@@ -322,8 +318,6 @@ mod tests {
         let mut spec = PipelineSpec::new(vec![stage]);
         spec.check(&pipeline).unwrap();
         queue.put_pipeline("p", spec).await.unwrap();
-        let options = ItemOptions::augment_args(clap::Command::new("test"));
-        let options = ItemOptions::from_arg_matches(&options.get_matches_from(["test"]));
         let watcher = Watcher {
             watched: store.clone(),
             dir: dir.display().to_string(),
@@ -331,11 +325,10 @@ mod tests {
             queue,
             store,
             pipeline,
-            items: options.unwrap().parse().unwrap(),
+            items: Items::default(),
             interval: Duration::ZERO,
             settle: Duration::ZERO,
             window: Duration::from_secs(3_600),
-            status: Readiness::new(),
         };
         for name in names {
             std::fs::write(dir.join(name), name).unwrap();

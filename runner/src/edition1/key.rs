@@ -1,27 +1,20 @@
-//! The key that `quorate pipeline run` derives for a run.
+//! The key that is derived for a run of edition 1.
 //!
-//! In edition 1, it is `input-HASH`, from the definition and the input. `-HASH` follows if the commands name scripts, and `-envHASH`
-//! if they receive variables or run in local images. In edition 2, it is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
+//! It is `input-HASH`, from the definition and the input. `-HASH` follows if the commands name scripts, and `-envHASH` if they receive
+//! variables or run in local images.
 
 use crate::agent;
-use crate::hashes::stamp::Stamp;
-use crate::inputs::items::key;
-use quorate_work_queue::{PipelineSpec, RunId, Stage, StageJob};
-use std::collections::BTreeMap;
-use std::ffi::OsString;
+use crate::choice::key::{Env, env_hash};
+use crate::choice::resume::Change;
+use crate::hashes::{is_hash, key};
+use quorate_work_queue::{PipelineSpec, RunView, Stage};
 use std::io::Read as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 const KIND: &str = "input";
-const WORK_KIND: &str = "edition2";
 /// Precedes the hash of the variables.
 const ENV: &str = "-env";
-/// Precedes the first forced stage.
-pub const FROM: &str = "-from-";
-
-/// The names and values of `--env`.
-pub type Env = [(OsString, OsString)];
 
 /// The fields that version 0.1.0 lacks, with their defaults. Without them, the keys of its runs stay the same.
 const ADDED_FIELDS: &[&str] = &[
@@ -35,18 +28,12 @@ const ADDED_FIELDS: &[&str] = &[
     r#","edition":null,"cache_retention_ms":null,"cache_max_bytes":null"#,
 ];
 
-/// A file that is not executable is a script if it has one of these extensions. Other files in a command are data or logs.
-const EXTENSIONS: &[&str] = &[
-    "awk", "bash", "jl", "jq", "js", "lua", "mjs", "php", "pl", "py", "r", "rb", "sed", "sh",
-    "sql", "ts",
-];
-
 /// A larger program counts with its size and its modification time.
 const SCRIPT_BYTES_MAX: u64 = 16 << 20;
 
 /// The parts of the key of a run in edition 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RunKey {
+pub(super) struct RunKey {
     commands: String,
     scripts: String,
     env: String,
@@ -54,7 +41,7 @@ pub struct RunKey {
 
 impl RunKey {
     /// Returns the key for the input with this fingerprint. Relative paths in the commands start at `dir`.
-    pub fn new(spec: &PipelineSpec, dir: &Path, fingerprint: u64) -> Self {
+    pub(super) fn new(spec: &PipelineSpec, dir: &Path, fingerprint: u64) -> Self {
         let commands = key(
             KIND,
             &[definition(spec).as_bytes(), &fingerprint.to_le_bytes()],
@@ -72,7 +59,7 @@ impl RunKey {
         }
     }
 
-    pub fn with_env(mut self, env: &Env) -> Self {
+    pub(super) fn with_env(mut self, env: &Env) -> Self {
         if !env.is_empty() {
             self.env = format!("{ENV}{}", env_hash(env));
         }
@@ -80,105 +67,73 @@ impl RunKey {
     }
 
     /// Takes the variables from another key.
-    pub fn with_env_of(mut self, key: &str) -> Self {
+    fn with_env_of(mut self, key: &str) -> Self {
         split_env(key).1.clone_into(&mut self.env);
         self
     }
 
-    /// Whether a derived key has other variables than the `next` key of its run. The keys of version 0.1.1 have none.
-    pub fn has_other_env(key: &str, next: &str) -> bool {
-        Self::is_derived(key) && split_env(key).1 != split_env(next).1
-    }
-
-    pub fn is_derived(key: &str) -> bool {
+    pub(super) fn is_derived(key: &str) -> bool {
         let parts = split_env(key).0.split_once('-');
         parts.is_some_and(|(kind, hashes)| kind == KIND && hashes.split('-').all(is_hash))
     }
 
     /// Whether a key has the same input and definition, whatever its scripts were.
-    pub fn has_commands_of(&self, key: &str) -> bool {
+    pub(super) fn has_commands_of(&self, key: &str) -> bool {
         key.starts_with(&self.commands)
     }
 
     /// Whether a key stands for the same work. On a host that has none of the scripts, they count as unchanged.
-    pub fn matches(&self, key: &str) -> bool {
+    pub(super) fn matches(&self, key: &str) -> bool {
         let (key, env) = split_env(key);
         let scripts = key.strip_prefix(&self.commands).filter(|_| env == self.env);
         scripts.is_some_and(|scripts| self.scripts.is_empty() || scripts == self.scripts)
     }
 
-    pub fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         format!("{}{}{}", self.commands, self.scripts, self.env)
     }
 }
 
-fn is_hash(text: &str) -> bool {
-    text.len() == 32 && text.bytes().all(|it| it.is_ascii_hexdigit())
+/// Returns the key that a run has after it is moved to this definition, if its key is derived in edition 1.
+pub(crate) fn corrected_key(run: &RunView, spec: &PipelineSpec, dir: &Path) -> Option<String> {
+    let old = run.key.as_deref().filter(|key| RunKey::is_derived(key))?;
+    Some(
+        RunKey::new(spec, dir, run.fingerprint?)
+            .with_env_of(old)
+            .text(),
+    )
+}
+
+/// Returns what the old and the `next` key of a resumed run reveal about a stage whose command is unchanged. `old` is the
+/// definition that the run had.
+pub(crate) fn change_in_key(
+    stage: &Stage,
+    run: &RunView,
+    next: Option<&str>,
+    old: &PipelineSpec,
+    dir: &Path,
+) -> Change {
+    let Some((key, next)) = run
+        .key
+        .as_deref()
+        .zip(next)
+        .filter(|(key, _)| RunKey::is_derived(key))
+    else {
+        return Change::None;
+    };
+    // The keys of version 0.1.1 have no variables.
+    if split_env(key).1 != split_env(next).1 {
+        return Change::Variables;
+    }
+    let has_new_scripts = |input| !RunKey::new(old, dir, input).with_env_of(key).matches(key);
+    if !scripts(stage, dir).is_empty() && run.fingerprint.is_some_and(has_new_scripts) {
+        return Change::Script;
+    }
+    Change::None
 }
 
 fn split_env(key: &str) -> (&str, &str) {
     key.split_at(key.find(ENV).unwrap_or(key.len()))
-}
-
-/// Returns a hash of variables in any order. As for a command, a later value replaces an earlier one.
-fn env_hash(env: &Env) -> String {
-    let mut values = BTreeMap::new();
-    for (name, value) in env {
-        values.insert(name.as_encoded_bytes(), value.as_encoded_bytes());
-    }
-    let parts = Vec::from_iter(values.into_iter().flat_map(|(name, value)| [name, value]));
-    key("", &parts).replace('-', "")
-}
-
-/// Returns the key in edition 2. `env` is known only for a local run.
-///
-/// Scripts count with their stamps, because jobs may have run during an edit that was undone since.
-pub fn work_key(
-    spec: &PipelineSpec,
-    fingerprint: u64,
-    stamps: &[Vec<Stamp>],
-    env: Option<&Env>,
-) -> String {
-    let env = env.map(|env| {
-        let lang = std::env::var_os("LANG").map(|it| (OsString::from("LANG"), it));
-        env_hash(&[lang.as_slice(), env].concat())
-    });
-    let stages = Vec::from_iter(spec.stages.iter().map(work_of));
-    let json = serde_json::to_vec(&(stages, fingerprint, stamps, env)).unwrap_or_default();
-    key(WORK_KIND, &[json.as_slice()])
-}
-
-/// Returns the key for a run of edition 2 that keeps the work of old commands. No command derives it.
-pub fn resumed_key(run: RunId) -> String {
-    key(WORK_KIND, &[run.to_string().as_bytes()])
-}
-
-/// Whether a key comes from [`work_key`] or [`resumed_key`].
-pub fn is_work_key(key: &str) -> bool {
-    let parts = key.split(FROM).next().and_then(|it| it.split_once('-'));
-    parts.is_some_and(|(kind, hash)| kind == WORK_KIND && is_hash(hash))
-}
-
-/// Returns a stage without the parts that cannot change its results.
-pub fn work_of(stage: &Stage) -> Stage {
-    let mut stage = stage.clone();
-    (stage.job, stage.resources) = (StageJob::default(), None);
-    for file in stage.stored_files.values_mut() {
-        file.uri = "".into();
-    }
-    stage
-}
-
-/// Returns the stamps of the scripts of each stage in edition 2.
-pub fn script_stamps(spec: &PipelineSpec, dir: &Path, env: &Env) -> Vec<Vec<Stamp>> {
-    Vec::from_iter(spec.stages.iter().map(|stage| {
-        let paths = agent::script_paths(stage, dir, env);
-        Vec::from_iter(
-            paths
-                .iter()
-                .filter_map(|it| Some(Stamp::of(&it.metadata().ok()?))),
-        )
-    }))
 }
 
 fn definition(spec: &PipelineSpec) -> String {
@@ -188,7 +143,7 @@ fn definition(spec: &PipelineSpec) -> String {
 }
 
 /// Returns the content of each script that the command of a stage names, also within a shell command.
-pub fn scripts(stage: &Stage, dir: &Path) -> Vec<Vec<u8>> {
+fn scripts(stage: &Stage, dir: &Path) -> Vec<Vec<u8>> {
     let is_separator = |it: char| it.is_whitespace() || "\"'`;|&()<>=".contains(it);
     let words = stage.command.iter().flat_map(|argument| {
         let parts = argument
@@ -207,8 +162,8 @@ pub fn scripts(stage: &Stage, dir: &Path) -> Vec<Vec<u8>> {
 
 fn script(path: &Path) -> Option<Vec<u8>> {
     let metadata = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
-    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
-    if metadata.permissions().mode() & 0o111 == 0 && !EXTENSIONS.iter().any(|it| extension == *it) {
+    // Other files in a command are data or logs.
+    if metadata.permissions().mode() & 0o111 == 0 && !agent::has_script_extension(path) {
         return None;
     }
     if metadata.len() > SCRIPT_BYTES_MAX {

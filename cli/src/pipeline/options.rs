@@ -1,0 +1,107 @@
+//! The groups of flags that describe a run, and their values for the runner.
+
+use crate::errors::Outcome;
+use crate::parse;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use quorate_runner::choice::ResumeOptions;
+use quorate_runner::inputs::Items;
+use quorate_runner::local::SLOTS_MAX;
+use quorate_runner::results::Destination;
+use quorate_runner::run::WorkerOptions;
+use quorate_work_queue::Name;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The options that turn an input into an item.
+#[derive(Debug, Args)]
+pub(crate) struct ItemOptions {
+    /// Payload of each item, with the placeholders of `quorate submit`; JSON, or any text
+    #[arg(long, value_name = "TEMPLATE")]
+    template: Option<String>,
+    /// Label of each item, with placeholders, such as type={ext}; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
+    label: Vec<(Arc<str>, Arc<str>)>,
+}
+
+impl ItemOptions {
+    pub(crate) fn parse(&self) -> Outcome<Items> {
+        Ok(Items::parse(self.template.as_deref(), &self.label)?)
+    }
+}
+
+/// The options that continue a run with the current commands.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Resume {
+    /// Continue an unfinished run with the current commands, and retry its dead jobs; completed jobs are kept
+    #[arg(long)]
+    resume: bool,
+    /// Like --resume, but also repeat this stage and the later ones
+    #[arg(long, value_name = "STAGE")]
+    from: Option<Name>,
+}
+
+impl Resume {
+    pub(crate) fn options(&self) -> ResumeOptions {
+        ResumeOptions {
+            resume: self.resume,
+            from: self.from.clone(),
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CopyOptions {
+    /// Copy the payloads and files of the results to this directory; without edition 2, as INDEX-NAME
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// Omit the index, and put each result into the directory of its input, below the common directory of all inputs; edition 2 always does
+    #[arg(long, requires = "to")]
+    keep_paths: bool,
+    /// In edition 2: also remove the results of other inputs that no longer exist
+    #[arg(long, requires = "to")]
+    prune: bool,
+}
+
+impl CopyOptions {
+    pub(super) fn destination(&self) -> Option<Destination> {
+        Some(Destination {
+            dir: self.to.clone()?,
+            keeps_paths: self.keep_paths,
+            prunes: self.prune,
+        })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LocalOptions {
+    /// With --local: the jobs of each stage to execute concurrently; by default the number of cores, or as many as its resources allow
+    #[arg(long, value_name = "N", requires = "local", value_parser = clap::value_parser!(u16).range(1..=i64::from(SLOTS_MAX)))]
+    slots: Option<u16>,
+    /// With --local: a resource of this host, such as gpu=2; can be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "local", value_parser = NonEmptyStringValueParser::new())]
+    provides: Vec<String>,
+    /// With --local: pass this variable to the commands, with its present value or this one; can be repeated
+    #[arg(long, value_name = "NAME[=VALUE]", requires = "local")]
+    env: Vec<OsString>,
+    /// With --local: the container engine for images; by default the first of docker and podman that works
+    #[arg(long, value_name = "PROGRAM", requires = "local")]
+    engine: Option<OsString>,
+}
+
+impl LocalOptions {
+    pub(super) fn options(&self) -> Outcome<WorkerOptions> {
+        Ok(WorkerOptions {
+            slots: self.slots.map(usize::from),
+            provides: self.provides.join(" ").parse()?,
+            env: self
+                .env
+                .iter()
+                .filter_map(|text| parse::variable(text))
+                .collect(),
+            engine: self.engine.clone(),
+        })
+    }
+}

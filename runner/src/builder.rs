@@ -1,0 +1,284 @@
+//! The public way to start a run and to wait for it. The work happens in a task, so it does not depend on anyone reading its events.
+
+use crate::choice::ResumeOptions;
+use crate::definition::{self, Definition};
+use crate::error::{Error, Result};
+use crate::event::{Event, EventKind, Events};
+use crate::inputs::{self, Items};
+use crate::local::SLOTS_MAX;
+use crate::results::Destination;
+use crate::run::{Ending, LocalWorkers, RunRequest, StartedRun, ValidatedRun, WorkerOptions};
+use crate::runner::Runner;
+use crate::watch::watch;
+use quorate_core::error::Reason;
+use quorate_work_queue::{CancellationToken, Error as QueueError, RunId, RunView};
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinError, JoinHandle};
+use tokio_util::sync::DropGuard;
+
+/// The number of unread events that are kept. Progress may fill only half of them, so that it cannot displace a warning.
+const EVENTS_MAX: usize = 1_024;
+
+/// A run that is not started yet. Its methods have the names of the options of `quorate pipeline run`.
+#[derive(Debug)]
+#[must_use = "nothing happens before `start`"]
+pub struct RunBuilder {
+    runner: Runner,
+    file: PathBuf,
+    inputs: Vec<OsString>,
+    params: BTreeMap<String, String>,
+    destination: Option<Destination>,
+    workers: WorkerOptions,
+}
+
+/// A run in progress. Dropping it stops the local commands, but does not cancel the run: the same call continues it.
+#[derive(Debug)]
+#[must_use = "a local run stops when this is dropped; call `finish`"]
+pub struct Run {
+    id: RunId,
+    events: mpsc::Receiver<Event>,
+    task: JoinHandle<Result<Summary>>,
+    _stop: DropGuard,
+}
+
+/// What a completed run has done.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The number of jobs whose command has run.
+    pub executed: u64,
+    /// The number of jobs that took their result from the cache.
+    pub cached: u64,
+    /// The results in the directory of [`RunBuilder::to`], including those that were up to date already.
+    pub files: Vec<PathBuf>,
+    /// The final state of the run and of its stages.
+    pub view: RunView,
+}
+
+impl Runner {
+    /// Prepares a run of the pipeline in a TOML or YAML file. Nothing happens before [`RunBuilder::start`].
+    pub fn run(&self, file: impl Into<PathBuf>) -> RunBuilder {
+        RunBuilder {
+            runner: self.clone(),
+            file: file.into(),
+            inputs: Vec::new(),
+            params: BTreeMap::new(),
+            destination: None,
+            workers: WorkerOptions::default(),
+        }
+    }
+}
+
+impl RunBuilder {
+    /// Adds items: a file, the files that match a pattern such as `in/**/*.mkv`, or one JSON payload. Call it as often as needed.
+    pub fn inputs(mut self, inputs: impl AsRef<OsStr>) -> Self {
+        self.inputs.push(inputs.as_ref().to_owned());
+        self
+    }
+
+    /// Overrides a parameter, in each stage that declares it.
+    pub fn param(mut self, name: &str, value: impl std::fmt::Display) -> Self {
+        self.params.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// Writes the results to a directory. It never replaces or removes a file that the pipeline has not written.
+    pub fn to(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.destination = Some(Destination {
+            dir: dir.into(),
+            ..Destination::default()
+        });
+        self
+    }
+
+    /// Passes a variable to the commands of a local run. Another value repeats their jobs.
+    pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
+        self.workers.env.push((name.into(), value.into()));
+        self
+    }
+
+    /// Sets the jobs of each stage that a local run executes concurrently, from 1 to 1,000. The default is the number of cores.
+    pub fn slots(mut self, slots: usize) -> Self {
+        self.workers.slots = Some(slots);
+        self
+    }
+
+    /// Hashes the inputs, and starts a run or continues the one that the same call has started. A local runner executes one run at a
+    /// time, so this waits for its earlier ones.
+    ///
+    /// # Errors
+    /// The file or an argument is wrong, the queue cannot be used, or a local run has no [supervisor](crate::init).
+    pub async fn start(self) -> Result<Run> {
+        let (sender, receiver) = mpsc::channel(EVENTS_MAX);
+        let events = Events::new(move |event| {
+            if event.kind() != EventKind::Progress || sender.capacity() > EVENTS_MAX / 2 {
+                let _unless_full = sender.try_send(event);
+            }
+        });
+        let (chosen, on_chosen) = oneshot::channel();
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(self.execute(events, chosen, stop.clone()));
+        let guard = stop.drop_guard();
+        let Ok(id) = on_chosen.await else {
+            return Err(outcome(task.await).expect_err("a task that has chosen no run has failed"));
+        };
+        Ok(Run {
+            id,
+            events: receiver,
+            task,
+            _stop: guard,
+        })
+    }
+
+    async fn execute(
+        self,
+        events: Events,
+        chosen: oneshot::Sender<RunId>,
+        stop: CancellationToken,
+    ) -> Result<Summary> {
+        let runner = self.runner.clone();
+        let _turn = match &runner.host {
+            Some(host) => Some(host.turn.lock().await),
+            None => None,
+        };
+        let validated = until_stopped(&stop, self.validate(events.clone())).await?;
+        let started = until_stopped(&stop, validated.start(&runner)).await?;
+        let _unless_dropped = chosen.send(started.run.id());
+
+        let summary = follow(&runner, &started, &events, &stop).await?;
+        let Some(second) = until_stopped(&stop, started.check_again()).await? else {
+            return Ok(summary);
+        };
+        follow(&runner, &second, &events, &stop).await
+    }
+
+    async fn validate(self, events: Events) -> Result<ValidatedRun> {
+        self.check_options()?;
+        let (name, spec) = definition::read(&self.file)?;
+        let definition = Definition::of_file(&self.file, name, spec.clone());
+        let arguments = self.arguments()?;
+        let reported = events.clone();
+        let reading =
+            tokio::task::spawn_blocking(move || inputs::read(&arguments, None, &reported));
+        let inputs = outcome(reading.await)?;
+        let workers = match self.runner.local_dir() {
+            Some(dir) => Some(LocalWorkers::new(&definition, dir, self.workers)?),
+            None => None,
+        };
+        let request = RunRequest {
+            definition,
+            items: Items::default(),
+            key: None,
+            params: self.params,
+            resume: ResumeOptions::default(),
+            destination: self.destination,
+            workers,
+            is_dry: false,
+            events,
+        };
+        request.validate(spec, inputs).await
+    }
+
+    fn check_options(&self) -> Result<()> {
+        if self.inputs.is_empty() {
+            return Err(Error::usage(
+                "the run has no inputs; add files or payloads with RunBuilder::inputs",
+            ));
+        }
+        let WorkerOptions { slots, env, .. } = &self.workers;
+        if !self.runner.is_local() && (slots.is_some() || !env.is_empty()) {
+            return Err(Error::usage(
+                "slots and env apply only to a local runner; on a cluster, pass them to `quorate pipeline work`",
+            ));
+        }
+        if slots.is_some_and(|slots| slots == 0 || slots > SLOTS_MAX.into()) {
+            return Err(Error::usage(format!("slots must be from 1 to {SLOTS_MAX}")));
+        }
+        Ok(())
+    }
+
+    fn arguments(&self) -> Result<Vec<String>> {
+        let as_text = |input: &OsString| match input.to_str() {
+            Some(text) => Ok(text.to_owned()),
+            None => Err(Error::usage(format!(
+                "{}: the path is not UTF-8; rename it",
+                input.display()
+            ))),
+        };
+        self.inputs.iter().map(as_text).collect()
+    }
+}
+
+impl Run {
+    /// Returns the ID of the run that was started or continued.
+    pub fn id(&self) -> RunId {
+        self.id
+    }
+
+    /// Waits for the next event, or returns `None` when the run has ended. Cancelling the call loses no event.
+    pub async fn next(&mut self) -> Option<Event> {
+        self.events.recv().await
+    }
+
+    /// Waits until the run is completed and its results are written. Unread events are dropped.
+    ///
+    /// # Errors
+    /// If only dead jobs are left, the reason is [`Reason::DeadJobs`], and the text has the error of one. In edition 2, the results
+    /// of the other inputs are written, and the same call retries the dead jobs.
+    pub async fn finish(self) -> Result<Summary> {
+        outcome(self.task.await)
+    }
+}
+
+async fn follow(
+    runner: &Runner,
+    started: &StartedRun<'_>,
+    events: &Events,
+    stop: &CancellationToken,
+) -> Result<Summary> {
+    let watching = watch(runner, &started.run, events);
+    let files = match started.follow(watching, stop).await? {
+        Ending::Completed(files) => files,
+        Ending::Interrupted => return Err(QueueError::stopped().into()),
+        Ending::Held { error, delivery } => {
+            if let Some(problem) = delivery {
+                events.warn(format_args!("cannot write the results so far: {problem}"));
+            }
+            return Err(error);
+        }
+    };
+    let view = started.run.view().await?;
+    let completed: u64 = view.stages.iter().map(|stage| stage.counts.completed).sum();
+    let cached = view.stages.iter().map(|stage| stage.cached).sum();
+    Ok(Summary {
+        executed: completed.saturating_sub(cached),
+        cached,
+        files: files.into_iter().map(|file| file.path).collect(),
+        view,
+    })
+}
+
+async fn until_stopped<T>(
+    stop: &CancellationToken,
+    step: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let ended = stop.run_until_cancelled(Box::pin(step)).await;
+    ended.unwrap_or_else(|| Err(QueueError::stopped().into()))
+}
+
+/// Returns the result of a task, and continues its panic.
+fn outcome<T>(ended: Result<Result<T>, JoinError>) -> Result<T> {
+    match ended.map_err(JoinError::try_into_panic) {
+        // The usual advice names the options of the command line.
+        Ok(Err(error)) if error.reason() == Some(Reason::NoBlobStore) => Err(Error::config(
+            "the run has files, but its queue has no blob store; pass that of the workers to Queue::blobs",
+        )
+        .with_reason(Reason::NoBlobStore)),
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        Err(Err(_cancelled)) => Err(QueueError::stopped().into()),
+    }
+}

@@ -1,0 +1,77 @@
+//! The key that is derived for a run of edition 2. It is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
+
+use crate::agent;
+use crate::hashes::stamp::Stamp;
+use crate::hashes::{is_hash, key};
+use quorate_work_queue::{PipelineSpec, RunId, Stage, StageJob};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+const KIND: &str = "edition2";
+/// Precedes the first forced stage.
+pub(super) const FROM: &str = "-from-";
+
+/// The names and values of the variables of local workers.
+pub(crate) type Env = [(OsString, OsString)];
+
+/// Returns the key for the input with this fingerprint. `env` is known only for a local run.
+///
+/// Scripts count with their stamps, because jobs may have run during an edit that was undone since.
+pub(crate) fn work_key(
+    spec: &PipelineSpec,
+    fingerprint: u64,
+    stamps: &[Vec<Stamp>],
+    env: Option<&Env>,
+) -> String {
+    let env = env.map(|env| {
+        let lang = std::env::var_os("LANG").map(|value| (OsString::from("LANG"), value));
+        env_hash(&[lang.as_slice(), env].concat())
+    });
+    let stages: Vec<Stage> = spec.stages.iter().map(work_of).collect();
+    let json = serde_json::to_vec(&(stages, fingerprint, stamps, env)).unwrap_or_default();
+    key(KIND, &[json.as_slice()])
+}
+
+/// Returns the key for a run that keeps the work of old commands. No command derives it.
+pub(crate) fn resumed_key(run: RunId) -> String {
+    key(KIND, &[run.to_string().as_bytes()])
+}
+
+/// Whether a key comes from [`work_key`] or [`resumed_key`].
+pub(crate) fn is_work_key(key: &str) -> bool {
+    let work = key.split_once(FROM).map_or(key, |(work, _)| work);
+    let parts = work.split_once('-');
+    parts.is_some_and(|(kind, hash)| kind == KIND && is_hash(hash))
+}
+
+/// Returns a stage without the parts that cannot change its results.
+pub(super) fn work_of(stage: &Stage) -> Stage {
+    let mut stage = stage.clone();
+    stage.job = StageJob::default();
+    stage.resources = None;
+    for file in stage.stored_files.values_mut() {
+        file.uri = "".into();
+    }
+    stage
+}
+
+/// Returns a hash of variables in any order. As for a command, a later value replaces an earlier one.
+pub(crate) fn env_hash(env: &Env) -> String {
+    let mut values = BTreeMap::new();
+    for (name, value) in env {
+        values.insert(name.as_encoded_bytes(), value.as_encoded_bytes());
+    }
+    let parts: Vec<&[u8]> = values.into_iter().flat_map(<[_; 2]>::from).collect();
+    key("", &parts).replace('-', "")
+}
+
+/// Returns the stamps of the scripts of each stage.
+pub(crate) fn script_stamps(spec: &PipelineSpec, dir: &Path, env: &Env) -> Vec<Vec<Stamp>> {
+    let stamps_of = |stage: &Stage| -> Vec<Stamp> {
+        let paths = agent::script_paths(stage, dir, env);
+        let found = paths.iter().filter_map(|path| path.metadata().ok());
+        found.map(|metadata| Stamp::of(&metadata)).collect()
+    };
+    spec.stages.iter().map(stamps_of).collect()
+}

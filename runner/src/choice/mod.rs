@@ -1,0 +1,185 @@
+//! Chooses the run that serves a request, so that the same request continues the same run and never keeps a stale result.
+//!
+//! [`key`] derives a key from all work. [`decide`] compares it with the earlier runs, and returns steps. This module gathers the
+//! facts for that decision, and executes the steps. [`crate::edition1`] has the rules for a file without `edition = 2`.
+
+mod decide;
+pub(crate) mod key;
+pub(crate) mod known;
+mod lost;
+pub(crate) mod resume;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub(crate) use decide::{Key, is_cheap_to_repeat};
+pub use known::is_stuck;
+pub(crate) use lost::{files_of, until_lost};
+pub use resume::{ResumeOptions, retry};
+
+use crate::definition::Definition;
+use crate::error::{Error, Result};
+use crate::event::Events;
+use decide::{Choice, Inspection, Step};
+use known::KnownRun;
+use quorate_work_queue::{
+    Blobs, Code, Error as QueueError, NewRun, PipelineSpec, PipelineView, Queue, Run, RunId,
+    RunView,
+};
+use std::collections::BTreeMap;
+
+/// Acts on the runs of a stored pipeline for one request.
+pub(crate) struct Chooser<'a> {
+    pub(crate) queue: &'a Queue,
+    pub(crate) definition: &'a Definition,
+    /// The current version.
+    pub(crate) stored: &'a PipelineView,
+    pub(crate) options: &'a ResumeOptions,
+    pub(crate) is_local: bool,
+    pub(crate) events: &'a Events,
+}
+
+impl Chooser<'_> {
+    /// Returns the run of edition 2 for the input with this fingerprint, and cancels the runs that it replaces.
+    pub(crate) async fn choose(
+        &self,
+        key: Key<'_>,
+        fingerprint: u64,
+        params: &BTreeMap<String, String>,
+        store: Option<&Blobs>,
+    ) -> Result<Run> {
+        let views = self.runs().await?;
+        let runs: Vec<KnownRun> = views.iter().map(KnownRun::of).collect();
+        let choice = Choice {
+            pipeline: &self.stored.name,
+            spec: &self.stored.spec,
+            version: self.stored.version,
+            runs: &runs,
+            key,
+            fingerprint,
+            options: self.options,
+            is_local: self.is_local,
+        };
+        let inspection = match choice.candidate() {
+            Some(run) => Some(self.inspect(view_of(&views, run.id), store).await?),
+            None => None,
+        };
+
+        let mut chosen = None;
+        for step in choice.decide(inspection.as_ref())? {
+            match step {
+                Step::Notice(text) => self.events.notice(text),
+                Step::Cancel { run, reason } => self.cancel(run, reason).await?,
+                Step::Continue {
+                    run,
+                    retries_dead_jobs,
+                    changes_version,
+                } => {
+                    self.continue_run(run, retries_dead_jobs, changes_version)
+                        .await?;
+                }
+                Step::Resume { run, key } => {
+                    chosen = Some(self.resume(view_of(&views, run), key.as_deref()).await?);
+                }
+                Step::Start { key, from, again } => {
+                    let mut new = open_run(&key, fingerprint, again);
+                    new.params = params.clone();
+                    new.from = from;
+                    chosen = Some(self.start(new).await?);
+                }
+            }
+        }
+        Ok(chosen.expect("each decision starts or resumes a run"))
+    }
+
+    /// Returns the runs of the pipeline, oldest first, or none if this client may not list them.
+    pub(crate) async fn runs(&self) -> Result<Vec<RunView>> {
+        match self.queue.runs(self.stored.name.as_str(), usize::MAX).await {
+            Err(error) if error.code == Code::Forbidden => Ok(Vec::new()),
+            runs => Ok(runs?),
+        }
+    }
+
+    /// Returns the definition in the version of a run.
+    pub(crate) async fn spec_of(&self, run: &RunView) -> Result<PipelineSpec> {
+        let name = self.stored.name.as_str();
+        Ok(self.queue.pipeline(name, Some(run.version)).await?.spec)
+    }
+
+    fn open(&self, run: RunId) -> Result<Run> {
+        Ok(self.queue.open_run(self.stored.name.as_str(), run)?)
+    }
+
+    async fn inspect(&self, view: &RunView, store: Option<&Blobs>) -> Result<Inspection> {
+        let spec = self.spec_of(view).await?;
+        let has_lost_files = match store {
+            Some(store) => {
+                lost::has_lost_files(self.queue, store, &self.open(view.id)?, view).await
+            }
+            None => false,
+        };
+        Ok(Inspection {
+            spec,
+            has_lost_files,
+        })
+    }
+
+    async fn start(&self, new: NewRun) -> Result<Run> {
+        let run = self.queue.start_run(self.stored.name.as_str(), new).await?;
+        if !run.is_existing() && run.view().await?.version != self.stored.version {
+            run.cancel().await?;
+            return Err(Error::temporary(
+                "another client has replaced the pipeline meanwhile; repeat the command",
+            ));
+        }
+        Ok(run)
+    }
+
+    async fn continue_run(
+        &self,
+        run: RunId,
+        retries_dead_jobs: bool,
+        changes_version: bool,
+    ) -> Result<()> {
+        if retries_dead_jobs || changes_version {
+            was_unfinished(self.open(run)?.resume(None, None).await)?;
+        }
+        let mut text = format!("run {run} continues");
+        if retries_dead_jobs {
+            text += ", and retries its dead jobs";
+        }
+        self.events.notice(text);
+        Ok(())
+    }
+
+    async fn cancel(&self, run: RunId, reason: &str) -> Result<()> {
+        if was_unfinished(self.open(run)?.cancel().await)? {
+            self.events.notice(format_args!(
+                "run {run} is cancelled and replaced, because {reason}; its cached results stay"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the request for a run that receives its items later. With `again`, a completed run with this key does not count.
+pub(crate) fn open_run(key: &str, fingerprint: u64, again: bool) -> NewRun {
+    let mut new = NewRun::default();
+    new.key = Some(key.into());
+    new.again = again;
+    new.open = true;
+    new.fingerprint = Some(fingerprint);
+    new
+}
+
+pub(crate) fn view_of(views: &[RunView], run: RunId) -> &RunView {
+    let view = views.iter().find(|view| view.id == run);
+    view.expect("a decision names only the runs that it has received")
+}
+
+/// Returns false if a request has failed only because its run has ended meanwhile.
+fn was_unfinished(result: Result<(), QueueError>) -> Result<bool, QueueError> {
+    match result {
+        Err(error) if error.code == Code::AlreadySettled => Ok(false),
+        result => result.map(|()| true),
+    }
+}

@@ -1,0 +1,171 @@
+//! Moves an unfinished run of any edition to corrected commands, and says which of its jobs it keeps.
+
+use super::Chooser;
+use super::key::{is_work_key, resumed_key};
+use crate::definition::Definition;
+use crate::edition1;
+use crate::error::{Error, Result};
+use crate::event::{Event, Events};
+use crate::runner::{Runner, command_hint};
+use quorate_core::text::count;
+use quorate_work_queue::{Name, PipelineSpec, PipelineView, Run, RunView, StageView};
+
+/// The options that continue a run with the current commands.
+#[derive(Clone, Debug, Default)]
+pub struct ResumeOptions {
+    /// Keeps the completed jobs of an unfinished run, and retries its dead ones.
+    pub resume: bool,
+    /// The first stage that runs again.
+    pub from: Option<Name>,
+}
+
+impl ResumeOptions {
+    pub(crate) fn is_requested(&self) -> bool {
+        self.resume || self.from.is_some()
+    }
+
+    pub(crate) fn check_stage(&self, spec: &PipelineSpec) -> Result<()> {
+        let names: Vec<&str> = spec
+            .stages
+            .iter()
+            .map(|stage| stage.name.as_str())
+            .collect();
+        match &self.from {
+            Some(from) if !names.contains(&from.as_str()) => Err(Error::usage(format!(
+                "--from: there is no stage {from}; choose from {}",
+                names.join(", ")
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The correction of a stage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    None,
+    /// It has a script, and any of the scripts of the pipeline has changed.
+    Script,
+    /// The values of `--env` have changed, or the old ones are unknown.
+    Variables,
+    Command,
+}
+
+/// Runs the dead jobs of a run again, with the current commands if the options ask for that.
+pub async fn retry(
+    runner: &Runner,
+    definition: Definition,
+    run: &Run,
+    options: &ResumeOptions,
+    events: &Events,
+) -> Result<()> {
+    let view = run.view().await?;
+    if !options.is_requested() {
+        run.retry().await?;
+        let current = runner.queue.pipeline(definition.name.as_str(), None).await;
+        if current.is_ok_and(|current| is_outdated(&view, current, &definition)) {
+            events.notice(
+                "the run keeps its old commands; --resume continues it with the current ones",
+            );
+        }
+        return Ok(());
+    }
+
+    let definition = definition.with_files(Some(runner), events).await?;
+    let stored = definition.store_for_run(runner, events).await?;
+    options.check_stage(&stored.spec)?;
+    let is_derived = view.key.as_deref().is_some_and(is_work_key);
+    let key = if is_derived {
+        Some(resumed_key(view.id))
+    } else {
+        edition1::corrected_key(&view, &stored.spec, &definition.dir)
+    };
+    let chooser = Chooser {
+        queue: &runner.queue,
+        definition: &definition,
+        stored: &stored,
+        options,
+        is_local: runner.is_local(),
+        events,
+    };
+    chooser.resume(&view, key.as_deref()).await?;
+    if is_derived {
+        let after = "now continues this run only with --resume, and otherwise replaces it";
+        let hint = command_hint(runner.is_local(), "", &["pipeline", "run"], after);
+        events.send(Event::notice("the run may have results of old commands").with_hint(hint));
+    }
+    Ok(())
+}
+
+/// Whether the stored pipeline or the file is newer than a run.
+fn is_outdated(run: &RunView, mut current: PipelineView, definition: &Definition) -> bool {
+    // The declared files of the definition are not hashed, so they cannot be compared.
+    for stage in &mut current.spec.stages {
+        stage.stored_files.clear();
+    }
+    let has_other_file = definition
+        .spec
+        .as_ref()
+        .is_some_and(|own| *own != current.spec);
+    current.version != run.version || has_other_file
+}
+
+impl Chooser<'_> {
+    /// Moves a run to the stored version, and gives it a new key if there is one.
+    pub(crate) async fn resume(&self, before: &RunView, key: Option<&str>) -> Result<Run> {
+        let old = self.spec_of(before).await?;
+        let run = self.open(before.id)?;
+        run.resume(self.options.from.as_ref().map(Name::as_str), key)
+            .await?;
+
+        let dir = &self.definition.dir;
+        let mut changes = Vec::new();
+        for (stage, old_stage) in self.stored.spec.stages.iter().zip(&old.stages) {
+            changes.push(if stage.has_work_of(old_stage) {
+                edition1::change_in_key(stage, before, key, &old, dir)
+            } else {
+                Change::Command
+            });
+        }
+        let after = run.view().await?;
+        self.events.notice(summary(before, &after, &changes));
+        Ok(run)
+    }
+}
+
+/// Says which jobs a resumed run has kept.
+fn summary(before: &RunView, after: &RunView, changes: &[Change]) -> String {
+    let mut text = format!("run {} continues with version {}", after.id, after.version);
+    for ((old, new), change) in before.stages.iter().zip(&after.stages).zip(changes) {
+        let mut parts = Vec::new();
+        if old.counts.completed > 0 {
+            parts.push(fate_of_completed(old, new, *change));
+        }
+        let dead = old.counts.dead - old.skipped;
+        if dead > 0 {
+            parts.push(format!("retries {}", count(dead, "dead job")));
+        }
+        if !parts.is_empty() {
+            text += &format!("\n  stage {} {}", old.name, parts.join(", and "));
+        }
+    }
+    text
+}
+
+fn fate_of_completed(old: &StageView, new: &StageView, change: Change) -> String {
+    let name = &old.name;
+    let jobs = count(old.counts.completed, "completed job");
+    if new.counts.completed < old.counts.completed {
+        return format!("repeats {jobs}");
+    }
+    match change {
+        Change::None => format!("keeps {jobs}"),
+        Change::Script => format!("keeps {jobs}, even if its script has changed"),
+        Change::Variables => format!(
+            "keeps {jobs} that may have had other values of --env or another image, which `--from {name}` would repeat"
+        ),
+        Change::Command => {
+            format!("keeps {jobs} from the old command, which `--from {name}` would repeat")
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Opens a local state, and repairs what a killed process or an older version has left.
+
+use super::{LocalHost, file_url, leftovers};
+use crate::error::{Error, Result};
+use quorate_core::error::Reason;
+use quorate_core::log::LogError;
+use quorate_core::machine::StateMachine as _;
+use quorate_work_queue::machine::{Command, QueueStateMachine, Settle, Settlement};
+use quorate_work_queue::service::RequestContext;
+use quorate_work_queue::{
+    Blobs, Code, Error as QueueError, NodeConfig, Queue, Resources, StartError,
+};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time in which the replica must activate the newest machine level, which takes one log entry.
+const UPGRADE_MAX: Duration = Duration::from_secs(60);
+
+impl LocalHost {
+    /// Opens the state in a directory, or creates it. The jobs that a killed process was running return to their queues.
+    ///
+    /// # Errors
+    /// The directory cannot be used. If another process or host has it open, the reason is [`Reason::InUse`].
+    pub async fn open(dir: impl AsRef<Path>) -> Result<Self> {
+        let named = dir.as_ref();
+        let unusable = |error: io::Error| Error::file(named, error);
+        let dir = std::path::absolute(named).map_err(unusable)?;
+        create(&dir).map_err(unusable)?;
+
+        let mut config = NodeConfig::single(dir.join("log"));
+        config.upgrade_automatically = true;
+        let started = Box::pin(Queue::embedded(config)).await;
+        let queue = started.map_err(|error| start_error(named, error))?;
+
+        // The later steps need room on the disk.
+        leftovers::remove(&dir.join("work"), &dir.join("blobs"));
+        forget_killed_worker(&queue).await?;
+        await_upgrade(&queue, named).await?;
+        Ok(Self {
+            blobs: Blobs::open(&file_url(&dir.join("blobs")))?,
+            dir,
+            queue,
+            turn: Arc::default(),
+        })
+    }
+
+    /// Whether a directory contains a state.
+    #[doc(hidden)]
+    pub fn exists(dir: &Path) -> bool {
+        dir.join("log").is_dir()
+    }
+}
+
+fn create(dir: &Path) -> io::Result<()> {
+    if LocalHost::exists(dir) {
+        return Ok(());
+    }
+    std::fs::create_dir_all(dir)?;
+    // A directory that a program names can be a project with its own list of ignored files.
+    let ignored = dir.join(".gitignore");
+    if !ignored.exists() {
+        std::fs::write(ignored, "*\n")?;
+    }
+    std::fs::create_dir_all(dir.join("log"))
+}
+
+fn start_error(dir: &Path, error: StartError) -> Error {
+    match error {
+        StartError::Log(LogError::InUse { owner, .. }) => Error::temporary(format!(
+            "{} is in use by another process{owner}; wait until it ends, stop it, or use another directory",
+            dir.display()
+        ))
+        .with_reason(Reason::InUse),
+        error => Error::config(error),
+    }
+}
+
+/// Waits until the newest machine level is active, because the state rejects the newer requests before that.
+async fn await_upgrade(queue: &Queue, dir: &Path) -> Result<(), QueueError> {
+    let upgraded = async {
+        while queue.service().known_level() < QueueStateMachine::LEVEL {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(UPGRADE_MAX, upgraded)
+        .await
+        .map_err(|_| {
+            let detail = format!(
+                "{} was not upgraded in time; check that its disk has room, and repeat the command",
+                dir.display()
+            );
+            QueueError::new(Code::StorageFull, detail)
+        })
+}
+
+/// Returns the jobs of a killed process to their queues, without counting an attempt. Their leases need not expire first: the lock
+/// proves that their holder has ended, and its commands end with it.
+async fn forget_killed_worker(queue: &Queue) -> Result<(), QueueError> {
+    let service = queue.service();
+    let caller = RequestContext::default();
+    let workers = queue.workers(usize::MAX).await?;
+    let Some(mut worker) = workers.into_iter().find(|worker| worker.sessions > 0) else {
+        return Ok(());
+    };
+    // The view of a worker has only some of its leases.
+    while !worker.jobs.is_empty() {
+        let releases = worker.jobs.iter().map(|job| Settle {
+            lease: job.lease,
+            session: None,
+            settlement: Settlement::Release,
+        });
+        let release = Command::Settle {
+            settle: releases.collect(),
+            then: None,
+        };
+        service.execute(&caller, release).await?;
+        worker = queue.worker(&worker.name).await?;
+    }
+    // Its sessions stay for some minutes, in which its list of commands would prevent a run with other commands. A new session
+    // replaces that list.
+    let open = Command::OpenSession {
+        worker: worker.name,
+        queue: None,
+        provides: Resources::new(),
+    };
+    let session = service.execute(&caller, open).await?.session()?;
+    let close = Command::CloseSession { session };
+    service.execute(&caller, close).await?.done()
+}

@@ -1,0 +1,179 @@
+//! Takes a chosen run to its end. The caller watches it, because the command line and the library show it differently.
+
+use super::feed::Feeder;
+use super::{RunInput, ValidatedRun, stale};
+use crate::choice::key::script_stamps;
+use crate::choice::known::KnownRun;
+use crate::choice::{is_cheap_to_repeat, until_lost};
+use crate::edition1;
+use crate::error::{Error, Result};
+use crate::hashes::stamp::Stamp;
+use crate::results::WrittenFile;
+use crate::runner::Runner;
+use quorate_work_queue::{Blobs, CancellationToken, PipelineSpec, Run, RunView};
+use std::path::Path;
+
+/// The run that serves a request.
+pub struct StartedRun<'a> {
+    pub run: Run,
+    /// The state of the run before this process has added any input.
+    pub first: RunView,
+    pub(super) validated: &'a ValidatedRun,
+    pub(super) runner: &'a Runner,
+    /// The stored definition.
+    pub(super) spec: PipelineSpec,
+    pub(super) store: Option<Blobs>,
+    /// The items, whose files are hashed in edition 2.
+    pub(super) input: RunInput,
+    /// The stamps of the scripts of each stage at the start, in edition 2.
+    pub(super) stamps: Vec<Vec<Stamp>>,
+}
+
+/// How the wait for a run has ended. `E` is the error type of its watcher.
+pub enum Ending<E> {
+    /// The run is completed, and the directory of the results has these files.
+    Completed(Vec<WrittenFile>),
+    /// The watcher has given up, because only dead jobs are left.
+    Held {
+        error: E,
+        /// Why the results so far could not be written.
+        delivery: Option<Error>,
+    },
+    /// The caller has stopped waiting. The run is not cancelled.
+    Interrupted,
+}
+
+impl<'a> StartedRun<'a> {
+    /// Uploads the files, and adds the items that the run does not have yet.
+    pub async fn feed(&self) -> Result<()> {
+        let request = &self.validated.request;
+        let hashes = &self.validated.hashes;
+        let feeder = Feeder {
+            queue: &self.runner.queue,
+            store: self.store.as_ref(),
+            run: &self.run,
+            view: &self.first,
+            events: &request.events,
+        };
+        let fed = match &self.input {
+            RunInput::Edition1(inputs) => edition1::feed(&feeder, inputs, &request.items).await,
+            RunInput::Edition2(content) => feeder.content(content.clone(), hashes).await,
+        };
+        // The run can take days, and a kill would lose the names of the uploaded copies.
+        hashes.save();
+        fed
+    }
+
+    /// Feeds the run and executes its local jobs until `watching` ends or `stop` is cancelled, and then delivers the results.
+    /// `watching` returns `None` once the run is completed, and an error within `Some` if it gives up on a held run.
+    pub async fn follow<E: From<Error>>(
+        &self,
+        watching: impl Future<Output = Result<Option<E>, E>>,
+        stop: &CancellationToken,
+    ) -> Result<Ending<E>, E> {
+        let request = &self.validated.request;
+        let waiting = Box::pin(self.wait_and_deliver(watching));
+        let Some((workers, host)) = request.workers.as_ref().zip(self.runner.host.as_ref()) else {
+            let ended = stop.run_until_cancelled(waiting).await;
+            return ended.unwrap_or(Ok(Ending::Interrupted));
+        };
+        let Some(ended) = workers.work_until(host, &self.first, waiting, stop).await? else {
+            return Ok(Ending::Interrupted);
+        };
+        if let Err(error) = host.clean_up().await {
+            request
+                .events
+                .notice(format_args!("cannot delete the unused files: {error}"));
+        }
+        ended
+    }
+
+    /// Writes the results that a held run has, and returns their directory. Edition 1 cannot, because it never replaces a file.
+    pub async fn deliver_so_far(&self) -> Option<Result<&'a Path>> {
+        let destination = self.validated.request.destination.as_ref()?;
+        if !self.is_edition_2() {
+            return None;
+        }
+        Some(self.deliver().await.map(|_| destination.dir.as_path()))
+    }
+
+    /// Starts a second run after a request has completed an earlier one on a cluster, whose workers may have changed meanwhile. That
+    /// run takes all valid work from the cache. Returns `None` if it is not needed, or would repeat valid work.
+    pub async fn check_again(&self) -> Result<Option<Self>> {
+        let request = &self.validated.request;
+        let is_chosen_by_user = request.key.is_some() || request.resume.is_requested();
+        if !self.is_edition_2()
+            || self.runner.is_local()
+            || is_chosen_by_user
+            || !self.run.is_existing()
+        {
+            return Ok(None);
+        }
+        if !is_cheap_to_repeat(&self.spec, &KnownRun::of(&self.run.view().await?)) {
+            return Ok(None);
+        }
+        request.events.notice(
+            "the workers may have changed during that run, so a new one checks its results against the cache",
+        );
+        Ok(Some(self.validated.start(self.runner).await?))
+    }
+
+    fn is_edition_2(&self) -> bool {
+        matches!(self.input, RunInput::Edition2(_))
+    }
+
+    async fn wait_and_deliver<E: From<Error>>(
+        &self,
+        watching: impl Future<Output = Result<Option<E>, E>>,
+    ) -> Result<Ending<E>, E> {
+        let feeding = async { Ok(self.feed().await?) };
+        let ((), held) = tokio::select! {
+            ended = futures::future::try_join(feeding, watching) => ended?,
+            error = self.until_lost() => return Err(error.into()),
+        };
+        let ending = match held {
+            Some(error) => {
+                let delivery = self.deliver_so_far().await.and_then(Result::err);
+                Ok(Ending::Held { error, delivery })
+            }
+            None => self.deliver().await.map(Ending::Completed),
+        };
+        self.warn_of_stale_results().await;
+        Ok(ending?)
+    }
+
+    /// Waits until a file of the run is missing. Only edition 2 looks for that, because its next run can make the file again.
+    async fn until_lost(&self) -> Error {
+        let store = self.store.clone().filter(|_| self.is_edition_2());
+        until_lost(&self.runner.queue, store, &self.run).await
+    }
+
+    async fn deliver(&self) -> Result<Vec<WrittenFile>> {
+        let request = &self.validated.request;
+        let Some(destination) = &request.destination else {
+            return Ok(Vec::new());
+        };
+        let inputs = self.input.files();
+        destination
+            .deliver(self.runner, &self.run, inputs.as_ref(), &request.events)
+            .await
+    }
+
+    async fn warn_of_stale_results(&self) {
+        let request = &self.validated.request;
+        if !self.is_edition_2() {
+            return;
+        }
+        let Ok(view) = self.run.view().await else {
+            return;
+        };
+        let stamps = script_stamps(
+            &self.spec,
+            &request.definition.dir,
+            &self.validated.keyed_env(),
+        );
+        stale::warn_of_changed_work(&view, &self.stamps, &stamps, request);
+        stale::warn_of_small_cache(&self.spec, &self.run, self.store.as_ref(), &request.events)
+            .await;
+    }
+}

@@ -1,0 +1,115 @@
+//! The workers of a local run, which execute all stages of a pipeline in this process.
+
+use crate::agent::{self, Images, JobExecutor};
+use crate::choice::key::Env;
+use crate::definition::Definition;
+use crate::error::{Error, Result};
+use crate::local::{self, LocalHost};
+use quorate_work_queue::{CancellationToken, Name, PipelineSpec, Resources, RunView, Stage};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+#[derive(Clone, Debug, Default)]
+pub struct WorkerOptions {
+    /// The jobs of each stage that execute concurrently. By default the number of cores, or as many as its resources allow.
+    pub slots: Option<usize>,
+    pub provides: Resources,
+    /// The variables that the commands receive.
+    pub env: Vec<(OsString, OsString)>,
+    /// The program of the container engine.
+    pub engine: Option<OsString>,
+}
+
+/// The workers for all stages of a pipeline.
+pub struct LocalWorkers {
+    name: Name,
+    spec: PipelineSpec,
+    /// The directory of the pipeline's file.
+    dir: PathBuf,
+    /// The absolute path of the local state, which need not exist yet.
+    state_dir: PathBuf,
+    config: agent::Config,
+    images: Images,
+}
+
+impl LocalWorkers {
+    /// Checks that this process can run all stages of a pipeline.
+    pub fn new(definition: &Definition, state_dir: &Path, options: WorkerOptions) -> Result<Self> {
+        let name = definition.name.clone();
+        let Some(spec) = definition.spec.clone() else {
+            return Err(Error::usage(format!(
+                "--local runs only the commands in a file; pass the file of the pipeline, such as {name}.toml"
+            )));
+        };
+        let mut stages = spec.stages.iter().filter(|stage| stage.has_jobs());
+        if let Some(stage) = stages.find(|stage| !stage.is_runnable()) {
+            return Err(Error::config(format!(
+                "stage {}: no other worker can reach a local run; set command or http, or use a cluster",
+                stage.name
+            )));
+        }
+        if spec.stages.iter().any(|stage| !stage.command.is_empty()) {
+            agent::check_supervisor().map_err(Error::config)?;
+        }
+
+        let state_dir =
+            std::path::absolute(state_dir).map_err(|error| Error::file(state_dir, error))?;
+        // The agent replaces the queue and the command for each stage.
+        let mut config =
+            local::worker_config(&state_dir, name.as_str(), JobExecutor::Command(Vec::new()));
+        config.slots = options.slots.unwrap_or(config.slots);
+        config.provides = options.provides;
+        config.env = options.env;
+        let mut images = Images::with_program(options.engine);
+        images.fits_slots = options.slots.is_none();
+        Ok(Self {
+            name,
+            spec,
+            dir: definition.dir.clone(),
+            state_dir,
+            config,
+            images,
+        })
+    }
+
+    pub(super) fn state_dir(&self) -> &Path {
+        &self.state_dir
+    }
+
+    pub(super) fn env(&self) -> &Env {
+        &self.config.env
+    }
+
+    /// Returns the digest of each image. One that this host lacks is pulled, or else left out.
+    pub(super) async fn image_digests(&self, pulls: bool) -> Result<BTreeMap<String, String>> {
+        let digests = self.images.digests(&self.spec, pulls).await;
+        digests.map_err(Error::of_setup)
+    }
+
+    /// Runs jobs until `until` ends, and returns its output. Returns `None` if `stop` is cancelled first.
+    pub(super) async fn work_until<T>(
+        &self,
+        host: &LocalHost,
+        run: &RunView,
+        until: impl Future<Output = T>,
+        stop: &CancellationToken,
+    ) -> Result<Option<T>> {
+        // A pipeline that consists of rules needs no worker.
+        if run.state.is_final() || !self.spec.stages.iter().any(Stage::has_jobs) {
+            return Ok(stop.run_until_cancelled(until).await);
+        }
+        let stop = stop.child_token();
+        let pipeline = (&self.name, &self.spec, self.dir.as_path());
+        let config = self.config.clone();
+        let workers = agent::run_stages_in(
+            &self.images,
+            host.plain_queue(),
+            pipeline,
+            &[],
+            config,
+            stop.clone(),
+        );
+        local::work_until(Box::pin(workers), until, &stop).await
+    }
+}

@@ -1,0 +1,266 @@
+//! Proves the public API with real commands. A test cannot call `init`, so each runs in a process whose `PATH` decides whether
+//! there is a supervisor. `examples/quickstart/tests/words.rs` has the tests of a program that supervises itself.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use quorate_harness::built_program;
+use quorate_runner::agent::{self, DisplayMode, JobExecutor};
+use quorate_runner::{ErrorKind, EventKind, Reason, RunBuilder, Runner, Summary};
+use quorate_work_queue::{Blobs, CancellationToken, Queue};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+const IN_CHILD: &str = "QUORATE_TEST_IN_CHILD";
+
+/// Copies its input, unless that says `bad`. While the input says `wait`, it runs until the file `go` exists.
+const PIPELINE: &str = r#"
+edition = 2
+
+[[stages]]
+name = "copy"
+shell = """
+if grep -q bad "$WORK_INPUT"; then echo 'this text is bad' >&2; exit 65; fi
+if grep -q wait "$WORK_INPUT"; then touch "$HOME/waiting"; until [ -e "$HOME/go" ]; do sleep 0.05; done; fi
+{ cat "$WORK_INPUT"; printf %s "${SUFFIX:-}"; } > "$WORK_OUTPUT_DIR/$WORK_INPUT_STEM.copy"
+"""
+"#;
+
+/// Runs the test `name` again in a new project with the inputs `in/a` and `in/b`, and there awaits `body`.
+fn in_project(name: &str, has_supervisor: bool, body: impl Future<Output = ()>) {
+    if std::env::var_os(IN_CHILD).is_some() {
+        let bounded =
+            async { tokio::time::timeout(Duration::from_secs(120), Box::pin(body)).await };
+        return tokio::runtime::Runtime::new()
+            .unwrap()
+            .block_on(bounded)
+            .unwrap();
+    }
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("in")).unwrap();
+    for (name, text) in [("copy.toml", PIPELINE), ("in/a", "A"), ("in/b", "B")] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    let mut path = String::new();
+    if has_supervisor {
+        let programs = built_program("quorate-exec").with_file_name("");
+        path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    }
+    let mut test = Command::new(std::env::current_exe().unwrap());
+    test.args(["--exact", name]).current_dir(dir.path());
+    test.env(IN_CHILD, "1").env("PATH", path);
+    test.env("HOME", dir.path()).env_remove("XDG_CACHE_HOME");
+    let output = test.output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("ok. 1 passed"), "{printed}");
+}
+
+fn copy(runner: &Runner) -> RunBuilder {
+    runner.run("copy.toml").inputs("in/*").to("out")
+}
+
+async fn finish(run: RunBuilder) -> Summary {
+    run.start().await.unwrap().finish().await.unwrap()
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap()
+}
+
+#[test]
+fn without_a_supervisor_nothing_starts() {
+    in_project("without_a_supervisor_nothing_starts", false, async {
+        let runner = Runner::local("state").await.unwrap();
+        let error = copy(&runner).start().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Config);
+        assert!(
+            error
+                .to_string()
+                .contains("call quorate_runner::init() first in main"),
+            "{error}"
+        );
+        assert_eq!(runner.queue().pipelines().await.unwrap().len(), 0);
+    });
+}
+
+#[test]
+fn a_dead_job_is_reported_and_the_other_results_are_written() {
+    in_project(
+        "a_dead_job_is_reported_and_the_other_results_are_written",
+        true,
+        async {
+            fs::write("in/b", "bad").unwrap();
+            let runner = Runner::local("state").await.unwrap();
+            let mut run = copy(&runner).start().await.unwrap();
+            let mut warnings = Vec::new();
+            while let Some(event) = run.next().await {
+                if event.kind() == EventKind::Warning {
+                    warnings.push(event.to_string());
+                }
+            }
+            let error = run.finish().await.unwrap_err();
+            assert_eq!(error.reason(), Some(Reason::DeadJobs));
+            assert_eq!(error.hints()[0].command.last().unwrap(), "--local");
+            assert_eq!(warnings.len(), 1, "{warnings:?}");
+            for text in [&error.message(), &warnings[0]] {
+                assert!(
+                    text.contains("in/b of stage copy is dead")
+                        && text.contains("this text is bad"),
+                    "{text}"
+                );
+            }
+            assert_eq!(read("out/a.copy"), "A");
+
+            fs::write("in/b", "good").unwrap();
+            let summary = finish(copy(&runner)).await;
+            assert_eq!((summary.executed, summary.cached), (1, 1));
+            assert_eq!(summary.files, ["out/a.copy", "out/b.copy"].map(Path::new));
+            assert_eq!(read("out/b.copy"), "good");
+        },
+    );
+}
+
+#[test]
+fn a_dropped_run_continues_and_later_runs_wait_for_it() {
+    in_project(
+        "a_dropped_run_continues_and_later_runs_wait_for_it",
+        true,
+        async {
+            fs::write("in/b", "wait").unwrap();
+            let runner = Runner::local("state").await.unwrap();
+            let dropped = copy(&runner).start().await.unwrap();
+            while !Path::new("waiting").exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            let id = dropped.id();
+            drop(dropped);
+
+            let continued = copy(&runner).start().await.unwrap();
+            assert_eq!(continued.id(), id);
+            // If this run started now, it would replace the unfinished one.
+            let later = tokio::spawn(finish(copy(&runner).env("SUFFIX", "!").slots(1)));
+            fs::write("go", "").unwrap();
+            assert_eq!(continued.finish().await.unwrap().view.id, id);
+            assert_eq!(later.await.unwrap().executed, 2);
+            assert_eq!(read("out/a.copy"), "A!");
+        },
+    );
+}
+
+#[test]
+fn a_state_has_one_runner_until_its_queue_is_shut_down() {
+    in_project(
+        "a_state_has_one_runner_until_its_queue_is_shut_down",
+        true,
+        async {
+            let first = Runner::local("state").await.unwrap();
+            finish(copy(&first)).await;
+            let error = Runner::local("state").await.unwrap_err();
+            assert_eq!(
+                (error.kind(), error.reason()),
+                (ErrorKind::Temporary, Some(Reason::InUse))
+            );
+
+            first.queue().shutdown().await;
+            let second = Runner::local("state").await.unwrap();
+            // The files of the state and the results match the pattern, but are no inputs.
+            fs::rename("copy.toml", ".copy.toml").unwrap();
+            fs::write(".copy.toml", format!("name = 'copy'\n{PIPELINE}")).unwrap();
+            let summary = finish(second.run(".copy.toml").inputs("**/*").to("other")).await;
+            assert_eq!(
+                summary.view.items, 4,
+                "in/a, in/b, and the two results in out/"
+            );
+        },
+    );
+}
+
+#[test]
+fn each_mistake_is_refused_before_a_run_starts() {
+    in_project("each_mistake_is_refused_before_a_run_starts", true, async {
+        let local = Runner::local("state").await.unwrap();
+        let cluster = Runner::cluster(Queue::in_memory().await.unwrap());
+        for (run, kind, advice) in [
+            (
+                local.run("copy.toml"),
+                ErrorKind::Usage,
+                "RunBuilder::inputs",
+            ),
+            (
+                local.run("none.toml").inputs("in/a"),
+                ErrorKind::Config,
+                "none.toml",
+            ),
+            (
+                copy(&local).inputs("*.mkv"),
+                ErrorKind::Usage,
+                "matches no file",
+            ),
+            (copy(&local).param("crf", 28), ErrorKind::Usage, "crf"),
+            (copy(&local).slots(0), ErrorKind::Usage, "from 1 to 1000"),
+            (
+                copy(&local).to("in/a"),
+                ErrorKind::Config,
+                "writable directory",
+            ),
+            (
+                copy(&cluster).slots(1),
+                ErrorKind::Usage,
+                "only to a local runner",
+            ),
+            (copy(&cluster), ErrorKind::Config, "Queue::blobs"),
+        ] {
+            let error = run.start().await.unwrap_err();
+            assert!(
+                error.kind() == kind && error.to_string().contains(advice),
+                "{error:?}"
+            );
+        }
+        for runner in [local, cluster] {
+            assert_eq!(runner.queue().pipelines().await.unwrap().len(), 0);
+        }
+    });
+}
+
+#[test]
+fn a_cluster_runs_the_same_call_and_says_which_stage_lacks_workers() {
+    in_project(
+        "a_cluster_runs_the_same_call_and_says_which_stage_lacks_workers",
+        true,
+        async {
+            let url = format!("file://{}", std::path::absolute("blobs").unwrap().display());
+            let queue = Queue::in_memory().await.unwrap();
+            let runner = Runner::cluster(queue.clone().blobs(Blobs::open(&url).unwrap()));
+            let mut run = copy(&runner).start().await.unwrap();
+            while !run
+                .next()
+                .await
+                .unwrap()
+                .message()
+                .starts_with("stage copy waits: no worker")
+            {}
+
+            let (name, spec) = quorate_runner::definition::read(Path::new("copy.toml")).unwrap();
+            let mut config = agent::Config::new("copy", JobExecutor::Command(Vec::new()));
+            config.blobs = Some(url);
+            config.work_dir = std::path::absolute("work").unwrap();
+            config.display = DisplayMode::Off;
+            let stop = CancellationToken::new();
+            let worker = agent::run_stages(
+                &queue,
+                (&name, &spec, Path::new("")),
+                &[],
+                config,
+                stop.clone(),
+            );
+            let client = async {
+                let _stop = stop.drop_guard_ref();
+                assert_eq!(run.finish().await.unwrap().executed, 2);
+                assert_eq!(finish(copy(&runner)).await.cached, 2);
+            };
+            let (worked, ()) = tokio::join!(Box::pin(worker), client);
+            worked.unwrap();
+            assert_eq!([read("out/a.copy"), read("out/b.copy")], ["A", "B"]);
+        },
+    );
+}
