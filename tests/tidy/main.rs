@@ -5,6 +5,7 @@
 mod boundaries;
 mod docs;
 mod exports;
+mod hidden;
 mod images;
 mod layers;
 mod messages;
