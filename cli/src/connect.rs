@@ -121,18 +121,21 @@ impl Connection {
 
 impl Target {
     pub(crate) async fn connect(&self) -> Outcome<Connection> {
-        if self.local {
-            local::require()?;
-        }
-        self.connect_or_create().await
+        self.open(local::require).await
     }
 
     /// Like [`Self::connect`], but creates a missing local state.
     pub(crate) async fn connect_or_create(&self) -> Outcome<Connection> {
+        self.open(|| Ok(())).await
+    }
+
+    /// `check_state` runs before a local state is opened or created.
+    async fn open(&self, check_state: fn() -> Outcome) -> Outcome<Connection> {
         if !self.local {
             return Connection::of_cluster(settings(&self.client)?);
         }
         let mut settings = Settings::load_without_context(Pattern::WorkQueue, &self.client.values)?;
+        check_state()?;
         let host = LocalHost::open(local::DIR).await?;
         settings.blobs = host
             .blobs()

@@ -12,8 +12,7 @@ use quorate_work_queue::{Name, PipelineSpec, Resources, RunId, RunState};
 
 /// Returns a pipeline with the stages `a` and `b`, of which the second has this command.
 pub(crate) fn spec(command: &str) -> PipelineSpec {
-    let stages =
-        serde_json::json!([{"name": "a", "command": ["x"]}, {"name": "b", "command": [command]}]);
+    let stages = serde_json::json!([{"name": "a", "command": ["x"]}, {"name": "b", "from": ["a"], "command": [command]}]);
     let mut spec =
         PipelineSpec::from_yaml(&serde_json::json!({"stages": stages}).to_string()).unwrap();
     spec.check(&Name::new("p").unwrap()).unwrap();
