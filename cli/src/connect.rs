@@ -186,13 +186,14 @@ pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
 
 /// Opens the blob store for writing, if the settings name one.
 pub(crate) fn blobs(settings: &Settings) -> Result<Option<Blobs>, BlobError> {
-    let open = |url: &BlobsUrl| Blobs::open_with(&url.0, |it| settings.blobs_variable(it));
+    let open = |url: &BlobsUrl| Blobs::open_with(&url.0, |name| settings.blobs_variable(name));
     settings.blobs.as_ref().map(open).transpose()
 }
 
 /// Opens the blob store without creating it, if the settings name one.
 pub(crate) fn existing_blobs(settings: &Settings) -> Result<Option<Blobs>, BlobError> {
-    let open = |url: &BlobsUrl| Blobs::open_existing_with(&url.0, |it| settings.blobs_variable(it));
+    let open =
+        |url: &BlobsUrl| Blobs::open_existing_with(&url.0, |name| settings.blobs_variable(name));
     settings.blobs.as_ref().map(open).transpose()
 }
 

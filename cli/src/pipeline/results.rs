@@ -38,7 +38,7 @@ impl Results {
             items()
                 .await?
                 .iter()
-                .try_for_each(|it| write_out(&[&it.item.payload[..], b"\n"].concat()))?;
+                .try_for_each(|result| write_out(&[&result.item.payload[..], b"\n"].concat()))?;
         } else {
             output.print(&List(items().await?))?;
         }

@@ -1,7 +1,7 @@
 //! Chooses the run that serves a request, so that the same request continues the same run and never keeps a stale result.
 //!
-//! [`key`] derives a key from all work. [`decide`] compares it with the earlier runs, and returns steps. This module gathers the
-//! facts for that decision, and executes the steps. [`crate::edition1`] has the rules for a file without `edition = 2`.
+//! `key` derives a key from all work. `decide` compares it with the earlier runs, and returns steps. This module gathers the
+//! facts for that decision, and executes the steps. `edition1` has the rules for a file without `edition = 2`.
 
 mod decide;
 pub(crate) mod key;

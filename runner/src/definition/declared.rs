@@ -18,7 +18,8 @@ pub(crate) async fn hash(
     hashes: &HashCache,
     events: &Events,
 ) -> Result<()> {
-    let (mut lists, mut room) = (Vec::new(), limits::DECLARED_FILES_MAX);
+    let mut lists = Vec::new();
+    let mut room = limits::DECLARED_FILES_MAX;
     for stage in &spec.stages {
         let mut names = BTreeSet::new();
         for declared in &stage.files {
@@ -29,7 +30,7 @@ pub(crate) async fn hash(
         lists.push(names);
     }
     for (stage, names) in spec.stages.iter_mut().zip(lists) {
-        let paths = names.iter().map(|it| std::path::absolute(dir.join(it)));
+        let paths = names.iter().map(|name| std::path::absolute(dir.join(name)));
         let paths = paths.collect::<Result<Vec<_>, _>>();
         let blobs = hashes.hash(&paths.map_err(Error::config)?, events).await?;
         stage.stored_files = names.into_iter().zip(blobs).collect();
@@ -44,7 +45,9 @@ fn list(
     names: &mut BTreeSet<String>,
     room: usize,
 ) -> Result<(), String> {
-    let (mut pending, mut entries, mut is_empty) = (vec![declared.to_owned()], 0, true);
+    let mut pending = vec![declared.to_owned()];
+    let mut entries = 0;
+    let mut is_empty = true;
     while let Some(name) = pending.pop() {
         let path = dir.join(&name);
         let shown = path.display();
@@ -92,20 +95,23 @@ pub(crate) async fn upload(
     (spec, dir): (&mut PipelineSpec, &Path),
     stored: Option<&PipelineSpec>,
 ) -> Result<(), QueueError> {
-    let old_stages = stored.map_or(&[][..], |it| &it.stages[..]);
+    let old_stages = stored.map_or(&[][..], |stored| &stored.stages[..]);
     let mut copies = BTreeMap::<String, Blob>::new();
     let invalid = Error::into_invalid_request;
     for stage in &mut spec.stages {
-        let old = old_stages.iter().find(|it| it.name == stage.name);
+        let old = old_stages.iter().find(|old| old.name == stage.name);
         for (name, file) in &mut stage.stored_files {
             let is_same = |copy: &&Blob| copy.sha256 == file.sha256;
-            let known = old.and_then(|it| it.stored_files.get(name)).filter(is_same);
+            let known = old
+                .and_then(|old| old.stored_files.get(name))
+                .filter(is_same);
             let known = known.or(copies.get(name).filter(is_same)).cloned();
             *file = match known {
                 Some(copy) if !is_missing(store, &copy).await => copy,
                 _ => {
                     let store = require_store(store).map_err(invalid)?;
-                    let (queue, path) = (queue.clone().blobs(store.clone()), dir.join(name));
+                    let queue = queue.clone().blobs(store.clone());
+                    let path = dir.join(name);
                     let copy = queue.upload_hashed(&path, file).await?;
                     copy.ok_or_else(|| invalid(changed(&path)))?
                 }

@@ -32,12 +32,19 @@ impl Definition {
     pub fn of(argument: &str) -> Result<Self> {
         let extensions = [".toml", ".yaml", ".yml", ".json"];
         let lowercase = argument.to_ascii_lowercase();
-        if argument.contains('/') || extensions.iter().any(|it| lowercase.ends_with(it)) {
+        if argument.contains('/')
+            || extensions
+                .iter()
+                .any(|extension| lowercase.ends_with(extension))
+        {
             return Self::from_file(Path::new(argument));
         }
         let name = Name::new(argument).map_err(QueueError::from)?;
-        let (spec, dir) = Default::default();
-        Ok(Self { name, spec, dir })
+        Ok(Self {
+            name,
+            spec: None,
+            dir: PathBuf::new(),
+        })
     }
 
     pub fn from_file(path: &Path) -> Result<Self> {
@@ -124,7 +131,7 @@ impl Definition {
             || spec
                 .stages
                 .iter()
-                .any(|it| it.publish || it.by.is_some() || it.image.is_some())
+                .any(|stage| stage.publish || stage.by.is_some() || stage.image.is_some())
         {
             // An older server or sidecar would store the definition without the fields that it does not know.
             let key = CacheKey {
@@ -136,9 +143,9 @@ impl Definition {
                 _ => {}
             }
         }
-        let old = stored.as_ref().map(|it| &it.spec);
+        let old = stored.as_ref().map(|stored| &stored.spec);
         declared::upload((queue, store), (&mut spec, self.dir.as_path()), old).await?;
-        if let Some(stored) = stored.filter(|it| it.spec == spec) {
+        if let Some(stored) = stored.filter(|stored| stored.spec == spec) {
             return Ok(stored);
         }
         queue.put_pipeline(name, spec.clone()).await?;

@@ -85,7 +85,7 @@ fn dir_of<'a>(item: &'a Item, common: &Path) -> Result<&'a Path> {
     let root = item.label(Item::INPUT_ROOT).map_or(common, Path::new);
     let is_inside = |dir: &&Path| {
         dir.components()
-            .all(|it| matches!(it, Component::Normal(_)))
+            .all(|part| matches!(part, Component::Normal(_)))
     };
     dir.strip_prefix(root).ok().filter(is_inside).ok_or_else(|| {
         Error::refused(format!(
@@ -96,7 +96,10 @@ fn dir_of<'a>(item: &'a Item, common: &Path) -> Result<&'a Path> {
 
 /// Fails if two files have the same path, or if one has the path of a directory of another.
 fn refuse_collisions(dir: &Path, planned: &[Planned<'_>]) -> Result<()> {
-    let by_path = BTreeMap::from_iter(planned.iter().map(|file| (file.path.as_path(), file)));
+    let by_path: BTreeMap<_, _> = planned
+        .iter()
+        .map(|file| (file.path.as_path(), file))
+        .collect();
     let name = |file: &Planned<'_>| match file.item.label(Item::INPUT) {
         Some(input) => format!("result {} (from {input})", file.index),
         None => format!("result {}", file.index),

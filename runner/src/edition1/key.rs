@@ -46,11 +46,16 @@ impl RunKey {
             KIND,
             &[definition(spec).as_bytes(), &fingerprint.to_le_bytes()],
         );
-        let all = Vec::from_iter(spec.stages.iter().flat_map(|stage| scripts(stage, dir)));
-        let parts = Vec::from_iter(all.iter().map(Vec::as_slice));
-        let scripts = match parts.is_empty() {
-            true => String::new(),
-            false => key("", &parts),
+        let all: Vec<Vec<u8>> = spec
+            .stages
+            .iter()
+            .flat_map(|stage| scripts(stage, dir))
+            .collect();
+        let parts: Vec<&[u8]> = all.iter().map(Vec::as_slice).collect();
+        let scripts = if parts.is_empty() {
+            String::new()
+        } else {
+            key("", &parts)
         };
         Self {
             commands,
@@ -144,11 +149,11 @@ fn definition(spec: &PipelineSpec) -> String {
 
 /// Returns the content of each script that the command of a stage names, also within a shell command.
 fn scripts(stage: &Stage, dir: &Path) -> Vec<Vec<u8>> {
-    let is_separator = |it: char| it.is_whitespace() || "\"'`;|&()<>=".contains(it);
+    let is_separator = |letter: char| letter.is_whitespace() || "\"'`;|&()<>=".contains(letter);
     let words = stage.command.iter().flat_map(|argument| {
         let parts = argument
             .split(is_separator)
-            .filter(move |it| it != argument);
+            .filter(move |part| part != argument);
         std::iter::once(argument.as_str()).chain(parts)
     });
     if stage.image.is_some() {
@@ -167,10 +172,12 @@ fn script(path: &Path) -> Option<Vec<u8>> {
         return None;
     }
     if metadata.len() > SCRIPT_BYTES_MAX {
-        let (seconds, nanos) = (metadata.mtime(), metadata.mtime_nsec());
+        let seconds = metadata.mtime();
+        let nanos = metadata.mtime_nsec();
         return Some(format!("{} {seconds} {nanos}", metadata.len()).into_bytes());
     }
-    let (file, mut content) = (std::fs::File::open(path).ok()?, Vec::new());
+    let file = std::fs::File::open(path).ok()?;
+    let mut content = Vec::new();
     file.take(SCRIPT_BYTES_MAX).read_to_end(&mut content).ok()?;
     Some(content)
 }
@@ -198,7 +205,7 @@ mod tests {
     fn variables_change_the_key_but_a_run_without_them_is_still_found() {
         let plain = RunKey::new(&spec(&["x"]), Path::new(""), 7);
         let [one, other] =
-            ["secret", "other"].map(|it| plain.clone().with_env(&[("A".into(), it.into())]));
+            ["secret", "other"].map(|value| plain.clone().with_env(&[("A".into(), value.into())]));
         let text = one.text();
         assert!(RunKey::is_derived(&text) && !text.contains("secret"));
         assert!(one.matches(&text) && !other.matches(&text) && !plain.matches(&text));

@@ -58,7 +58,8 @@ fn settled_at((seconds, nanos): (i64, i64)) -> Duration {
 
 /// Returns the hash of the content of a file, in hexadecimal digits.
 pub(crate) fn sha256(path: &Path) -> std::io::Result<String> {
-    let (mut file, mut hash) = (std::fs::File::open(path)?, Digest::default());
+    let mut file = std::fs::File::open(path)?;
+    let mut hash = Digest::default();
     let mut buffer = vec![0; 1 << 16];
     loop {
         match file.read(&mut buffer)? {

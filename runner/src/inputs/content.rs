@@ -31,7 +31,10 @@ impl Content {
         to: Option<&Path>,
     ) -> Result<Self> {
         let here = Here::new()?;
-        for file in inputs.iter_mut().filter_map(|(it, _)| it.file.as_mut()) {
+        for file in inputs
+            .iter_mut()
+            .filter_map(|(input, _)| input.file.as_mut())
+        {
             file.path = here.resolve(&file.path);
         }
         exclude(&mut inputs, &here.resolve(state), "name the original files")?;
@@ -39,7 +42,8 @@ impl Content {
             let remedy = "pass a directory to --to that does not contain the inputs";
             exclude(&mut inputs, &here.resolve(to), remedy)?;
         }
-        let (mut inside, mut is_relative) = (Vec::new(), true);
+        let mut inside = Vec::new();
+        let mut is_relative = true;
         for (input, root) in &inputs {
             if let Some(file) = &input.file {
                 // The file itself counts too, because `..` after a wildcard can leave the root.
@@ -71,7 +75,7 @@ impl Content {
     }
 
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
-        Vec::from_iter(self.files.values().map(|(path, _)| path.clone()))
+        self.files.values().map(|(path, _)| path.clone()).collect()
     }
 
     /// Gives each item its file, which has its name in place of a URI.
@@ -91,7 +95,7 @@ impl Content {
         let mut hash = Sha256::new();
         for item in &self.items {
             let kind = if item.payload_is_json { "json" } else { "text" };
-            let file = item.inputs.first().map_or("", |it| &*it.sha256);
+            let file = item.inputs.first().map_or("", |file| &*file.sha256);
             let mut parts = vec![&item.payload[..], file.as_bytes()];
             for (name, value) in &item.labels {
                 parts.extend([name.as_bytes(), value.as_bytes()]);
@@ -110,8 +114,12 @@ fn exclude(inputs: &mut Vec<(Input, PathBuf)>, dir: &Path, remedy: &str) -> Resu
     let Ok(real) = dir.canonicalize() else {
         return Ok(());
     };
-    let leads_inside = |path: &Path| path.canonicalize().is_ok_and(|it| it.starts_with(&real));
-    let (mut parents, before) = (HashMap::new(), inputs.len());
+    let leads_inside = |path: &Path| {
+        path.canonicalize()
+            .is_ok_and(|target| target.starts_with(&real))
+    };
+    let mut parents = HashMap::new();
+    let before = inputs.len();
     inputs.retain(|(input, _)| {
         let Some(path) = input.file.as_ref().map(|file| file.path.as_path()) else {
             return true;
@@ -121,7 +129,7 @@ fn exclude(inputs: &mut Vec<(Input, PathBuf)>, dir: &Path, remedy: &str) -> Resu
         let is_inside = *known.or_insert_with(|| parent.starts_with(dir) || leads_inside(parent));
         !(is_inside || (path.is_symlink() && leads_inside(path)))
     });
-    if inputs.len() < before && inputs.iter().all(|(it, _)| it.file.is_none()) {
+    if inputs.len() < before && inputs.iter().all(|(input, _)| input.file.is_none()) {
         return Err(Error::usage(format!(
             "the files below {} are never inputs, and there are no others; {remedy}",
             dir.display()

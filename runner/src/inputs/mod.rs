@@ -1,7 +1,7 @@
 //! Reads *inputs*, which are files, lines of stdin or arguments, and makes the items of a run or the jobs of `quorate submit`.
 //!
-//! [`source`] reads them, [`selection`] finds the files of a [`pattern`], [`chunks`] groups them, and [`upload`] copies their files to
-//! the blob store. [`template`] makes the payloads, [`jobs`] the jobs, and [`items`] the items. [`content`] is the hashed input of a run.
+//! `source` reads them, `selection` finds the files of a `pattern`, `chunks` groups them, and `upload` copies their files to
+//! the blob store. `template` makes the payloads, `jobs` the jobs, and `items` the items. `content` is the hashed input of a run.
 
 pub mod chunks;
 pub(crate) mod content;

@@ -71,7 +71,7 @@ pub fn named<'a>(
     index: Option<u32>,
 ) -> impl Iterator<Item = (String, Content<'a>)> + use<'a> {
     let mut blobs = files.to_vec();
-    let mut contents = Vec::from_iter(files.iter().map(Content::File));
+    let mut contents: Vec<Content<'_>> = files.iter().map(Content::File).collect();
     if !result.is_empty() {
         // The result comes first, so that no file takes its name.
         let blob = Blob {
@@ -112,7 +112,8 @@ async fn write(dir: &Path, files: &[(PathBuf, Content<'_>)], store: Option<&Blob
     create_dir(dir)?;
     let staging = &Staging::create(dir)?;
     let writes = files.iter().map(|(path, content)| async move {
-        let (new, path) = (staging.fetch(*content, store).await?, dir.join(path));
+        let new = staging.fetch(*content, store).await?;
+        let path = dir.join(path);
         match path.symlink_metadata() {
             Ok(_) => Err(exists(&path)),
             Err(_) => place(&new, &path),
@@ -134,7 +135,7 @@ fn exists(path: &Path) -> Error {
 
 /// Fails if a path below `dir` exists, or leads through a file or a link, which could point out of `dir`.
 fn check_free(dir: &Path, path: &Path) -> Result<()> {
-    for part in path.ancestors().filter(|it| !it.as_os_str().is_empty()) {
+    for part in path.ancestors().filter(|part| !part.as_os_str().is_empty()) {
         let found = dir.join(part).symlink_metadata();
         if found.is_ok_and(|found| part == path || !found.is_dir()) {
             return Err(exists(&dir.join(part)));
@@ -154,18 +155,20 @@ fn has_content(path: &Path, content: &Content<'_>) -> bool {
     };
     match content {
         Content::Result(bytes) => {
-            found.len() == bytes.len() as u64 && std::fs::read(path).is_ok_and(|it| it == *bytes)
+            found.len() == bytes.len() as u64
+                && std::fs::read(path).is_ok_and(|content| content == *bytes)
         }
         Content::File(blob) => {
-            found.len() == blob.size && sha256(path).is_ok_and(|it| it == *blob.sha256)
+            found.len() == blob.size && sha256(path).is_ok_and(|hash| hash == *blob.sha256)
         }
     }
 }
 
 pub(crate) fn payload_name(item: &Item) -> &'static str {
-    match item.payload_is_json {
-        true => "result.json",
-        false => "result",
+    if item.payload_is_json {
+        "result.json"
+    } else {
+        "result"
     }
 }
 
@@ -179,7 +182,9 @@ pub(crate) fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (S
     if file.is_some() && payload == Some(json!({"name": file})) {
         return (String::new(), &[]);
     }
-    let input = item.label(Item::INPUT).and_then(|it| it.rsplit('/').next());
+    let input = item
+        .label(Item::INPUT)
+        .and_then(|path| path.rsplit('/').next());
     let name = file.or(input);
     let name = name.map_or_else(|| suffix.to_owned(), |name| format!("{name}.{suffix}"));
     (name, &item.payload)

@@ -1,4 +1,4 @@
-//! Writes the results of a run to a directory. [`directory`] has the rules of edition 2, and [`crate::edition1::copy`] those of
+//! Writes the results of a run to a directory. `directory` has the rules of edition 2, and `edition1::copy` those of
 //! edition 1.
 
 mod directory;

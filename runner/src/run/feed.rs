@@ -33,7 +33,8 @@ impl Feeder<'_> {
         let total = content.items.len();
         for range in self.missing(total, ITEMS_AT_ONCE) {
             let unstored = self.find_copies(&mut content, range.clone(), hashes).await;
-            let (unstored, mut first) = (unstored.map_err(|it| self.incomplete(it))?, range.start);
+            let unstored = unstored.map_err(|error| self.incomplete(error))?;
+            let mut first = range.start;
             for (number, indexes) in unstored.chunks(FILES_AT_ONCE).enumerate() {
                 if number > 0 {
                     self.send(first, &content.items[first..indexes[0]], total)
@@ -55,7 +56,9 @@ impl Feeder<'_> {
         }
         let first = total.min(self.view.items as usize);
         let starts = (first..total.max(first + 1)).step_by(at_once);
-        Vec::from_iter(starts.map(|start| start..total.min(start + at_once)))
+        starts
+            .map(|start| start..total.min(start + at_once))
+            .collect()
     }
 
     /// Sets the URI of each file that is known to be in the store. Returns the indexes of the others, in order.
@@ -75,7 +78,8 @@ impl Feeder<'_> {
             copies.push(file.clone());
         }
         let queue = self.queue.clone().blobs(store.clone());
-        let (reusable, mut unstored) = (queue.reusable_copies(&copies).await?, Vec::new());
+        let reusable = queue.reusable_copies(&copies).await?;
+        let mut unstored = Vec::new();
         let files = content.files.range(range).zip(reusable);
         for ((index, (path, _)), _) in files.filter(|(_, is_reusable)| !is_reusable) {
             match name_in_store(store, path)? {
@@ -96,11 +100,12 @@ impl Feeder<'_> {
         let queue = self.queue.clone().blobs(require_store(self.store)?.clone());
         let mut uploads = Vec::new();
         for index in indexes {
-            let ((path, _), item) = (&content.files[index], &content.items[*index]);
+            let (path, _) = &content.files[index];
+            let item = &content.items[*index];
             uploads.push(queue.upload_hashed(path, &item.inputs[0]));
         }
         let copies = try_join_all(uploads).await.map_err(upload_failure);
-        let copies: Vec<Option<Blob>> = copies.map_err(|it| self.incomplete(it))?;
+        let copies: Vec<Option<Blob>> = copies.map_err(|error| self.incomplete(error))?;
         for (index, copy) in indexes.iter().zip(copies) {
             let (path, _) = &content.files[index];
             let Some(copy) = copy else {
@@ -126,7 +131,8 @@ impl Feeder<'_> {
     pub(crate) async fn send(&self, first: usize, items: &[Item], total: usize) -> Result<()> {
         let close = first + items.len() == total;
         let first = u32::try_from(first).map_err(Error::usage)?;
-        let (mut backoff, mut is_noted) = (Backoff::default(), false);
+        let mut backoff = Backoff::default();
+        let mut is_noted = false;
         loop {
             match self.run.feed(first, items.to_vec(), close).await {
                 Err(error) if lacks_room(&error) => {

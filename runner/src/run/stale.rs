@@ -18,9 +18,10 @@ pub fn warn_of_undeclared_files(
     env: &[(OsString, OsString)],
     events: &Events,
 ) {
-    let edition = match spec.is_edition_2() {
-        true => "",
-        false => "write edition = 2, ",
+    let edition = if spec.is_edition_2() {
+        ""
+    } else {
+        "write edition = 2, "
     };
     for stage in &spec.stages {
         for path in agent::undeclared_files(stage, dir, env) {
@@ -99,7 +100,7 @@ pub(super) async fn warn_of_small_cache(
     store: Option<&Blobs>,
     events: &Events,
 ) {
-    let is_cached = spec.stages.iter().any(|it| it.cache == Some(true));
+    let is_cached = spec.stages.iter().any(|stage| stage.cache == Some(true));
     let Some(max) = spec.cache_max_bytes.filter(|_| is_cached) else {
         return;
     };
@@ -108,7 +109,10 @@ pub(super) async fn warn_of_small_cache(
         let expanded = store.expand(&files).await;
         files = expanded.unwrap_or(files);
     }
-    let bytes = files.iter().map(|it| it.size).fold(0, u64::saturating_add);
+    let bytes = files
+        .iter()
+        .map(|file| file.size)
+        .fold(0, u64::saturating_add);
     if bytes > max {
         events.warn(format_args!("the results have {bytes} bytes, but cache_max_bytes is {max}, so the next run repeats jobs; raise it in the \
              file of the pipeline"
