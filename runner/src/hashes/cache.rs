@@ -1,7 +1,7 @@
 //! Remembers the hashes of local files, and their copies in the blob store, so that only changed files are read and uploaded.
 
 use super::memo_file::{self, Entries, Entry};
-use super::stamp::{COARSE_TICK, Stamp, sha256};
+use super::stamp::{Stamp, sha256};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use futures::{StreamExt as _, stream};
@@ -17,6 +17,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 const READS_MAX: usize = 4;
 /// The time between two saves while files are hashed, which limits the work that an interruption loses.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
+/// The age from which the stamp of a script is trusted. It exceeds the longest tick of a file system, because a script is small, and
+/// is often edited while jobs run.
+const SCRIPT_AGE_MIN: Duration = Duration::from_secs(3);
 
 /// The hashes of files by their paths. The default is only in memory. Dropping any other saves it.
 #[derive(Default)]
@@ -55,12 +58,16 @@ impl HashCache {
         self
     }
 
-    /// Returns the hash of a file with this stamp, and may block the thread. The caller finds out whether the file changes meanwhile.
-    pub(crate) fn hash_blocking(&self, path: &Path, stamp: Stamp) -> io::Result<Arc<str>> {
+    /// Returns the hash of a script with this stamp, and may block the thread. The caller finds out whether the file changes meanwhile.
+    pub(crate) fn hash_script(&self, path: &Path, stamp: Stamp) -> io::Result<Arc<str>> {
         if let Some(hash) = self.known(path, stamp) {
             return Ok(hash);
         }
-        let entry = read(path, stamp, self.first_seen(path, stamp))?;
+        // If the clock of the file system is ahead, only the time for which this process has seen the stamp shows its age.
+        let seen = self.first_seen(path, stamp);
+        let is_settled = stamp.age().max(seen.elapsed()) > SCRIPT_AGE_MIN;
+        let mut entry = read(path, is_settled.then_some(stamp))?;
+        entry.seen = Some((stamp, seen));
         Ok(self.insert(path, entry))
     }
 
@@ -72,7 +79,7 @@ impl HashCache {
             let stamp = stamp_of(path)?;
             let known = self.known(path, stamp);
             if known.is_none() {
-                unknown.push((index, path.clone(), stamp, self.first_seen(path, stamp)));
+                unknown.push((index, path.clone(), stamp));
             }
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             blobs.push(Blob {
@@ -83,8 +90,8 @@ impl HashCache {
         }
 
         let total = unknown.len();
-        let reads = stream::iter(unknown).map(|(index, path, stamp, seen)| {
-            tokio::task::spawn_blocking(move || (index, read_unchanged(&path, stamp, seen)))
+        let reads = stream::iter(unknown).map(|(index, path, stamp)| {
+            tokio::task::spawn_blocking(move || (index, read_unchanged(&path, stamp)))
         });
         let mut reads = reads.buffer_unordered(READS_MAX);
         let mut done = 0;
@@ -187,23 +194,22 @@ fn stamp_of(path: &Path) -> Result<Stamp> {
     Ok(Stamp::of(&metadata))
 }
 
-/// Hashes a file that has had this stamp since `seen`.
-fn read(path: &Path, stamp: Stamp, seen: Instant) -> io::Result<Entry> {
-    // If the clock of the file system is ahead, only the time that this process has watched the stamp shows its age.
-    let is_settled = seen.elapsed() > COARSE_TICK || stamp.settle();
+/// Hashes a file. `stamp` is given if each later change gives the file another one.
+fn read(path: &Path, stamp: Option<Stamp>) -> io::Result<Entry> {
     Ok(Entry {
-        stamp: is_settled.then_some(stamp),
+        stamp,
         sha256: sha256(path)?.into(),
         copy: None,
         read_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
-        seen: Some((stamp, seen)),
+        seen: None,
         is_used: true,
     })
 }
 
-/// Like [`read`], but fails if the file changes meanwhile.
-fn read_unchanged(path: &Path, stamp: Stamp, seen: Instant) -> Result<Entry> {
-    let entry = read(path, stamp, seen).map_err(|error| Error::file(path, error))?;
+/// Hashes a file with this stamp, and fails if it changes meanwhile.
+fn read_unchanged(path: &Path, stamp: Stamp) -> Result<Entry> {
+    let settled = stamp.settle().then_some(stamp);
+    let entry = read(path, settled).map_err(|error| Error::file(path, error))?;
     if stamp_of(path)? != stamp {
         return Err(changed(path));
     }
@@ -248,13 +254,31 @@ mod tests {
         assert_eq!(hash(&new).await, sha256(&input).unwrap());
     }
 
+    /// A write through a memory map, or on a file server whose clock lags, can leave the stamp as it is.
     #[test]
-    fn a_stamp_from_the_future_is_trusted_once_it_was_watched_for_a_tick() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let mut stamp = stamp_of(file.path()).unwrap();
-        stamp.changed.0 += 3_600;
-        let trusted = |seen| read(file.path(), stamp, seen).unwrap().stamp;
-        assert_eq!(trusted(Instant::now()), None);
-        assert_eq!(trusted(Instant::now() - 2 * COARSE_TICK), Some(stamp));
+    fn a_script_is_read_each_time_until_its_stamp_is_old() {
+        let script = tempfile::NamedTempFile::new().unwrap();
+        let path = script.path();
+        let sees_edit = |cache: &HashCache, stamp| {
+            let before = cache.hash_script(path, stamp).unwrap();
+            std::fs::write(path, &*before).unwrap();
+            cache.hash_script(path, stamp).unwrap() != before
+        };
+        let shifted = |seconds: i64| {
+            let mut stamp = stamp_of(path).unwrap();
+            stamp.changed.0 += seconds;
+            stamp
+        };
+        assert!(sees_edit(&HashCache::default(), shifted(0)));
+        assert!(!sees_edit(&HashCache::default(), shifted(-60)));
+
+        // The clock of this file system is ahead.
+        let cache = HashCache::default();
+        let future = shifted(3_600);
+        assert!(sees_edit(&cache, future));
+        for entry in lock(&cache.entries).values_mut() {
+            entry.seen = Some((future, Instant::now() - 2 * SCRIPT_AGE_MIN));
+        }
+        assert!(!sees_edit(&cache, future));
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct Entry {
     pub(super) copy: Option<Arc<str>>,
     /// When the file was read, in seconds since 1970.
     pub(super) read_s: u64,
-    /// The stamp at the last read, and when this process first saw it.
+    /// The stamp of a script at its last read, and when this process first saw it.
     #[serde(skip)]
     pub(super) seen: Option<(Stamp, Instant)>,
     #[serde(skip)]

@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// The longest tick of the clock of a file system whose times have fractions of a second, and of any other.
 const FINE_TICK: Duration = Duration::from_millis(20);
-pub(super) const COARSE_TICK: Duration = Duration::from_secs(2);
+const COARSE_TICK: Duration = Duration::from_secs(2);
 
 /// The metadata that changes with the content of a file. It includes the time of the last status change, which no program can set.
 /// Two changes within one tick of the file system's clock can have the same stamp.
@@ -46,6 +46,12 @@ impl Stamp {
             std::thread::sleep(wait);
         }
         wait <= FINE_TICK
+    }
+
+    /// Returns the time since the start of the second of the last change.
+    pub(super) fn age(&self) -> Duration {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        now.saturating_sub(Duration::from_secs(self.changed.0.unsigned_abs()))
     }
 }
 

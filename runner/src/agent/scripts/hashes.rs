@@ -71,7 +71,7 @@ impl ScriptHashes {
             .ok()
             .filter(std::fs::Metadata::is_file)?;
         let stamp = Stamp::of(&metadata);
-        let content = match hashed.hash_blocking(&script.path, stamp).ok() {
+        let content = match hashed.hash_script(&script.path, stamp).ok() {
             Some(hash) if script.lookup == Lookup::Copied => hash.to_string(),
             Some(hash) => format!("{hash} {}", metadata.mode() & 0o111 != 0),
             // A program can be executable without being readable.
