@@ -62,7 +62,10 @@ pub struct ValidatedRun {
 /// The items of a run.
 #[derive(Clone)]
 enum RunInput {
-    Edition1(Vec<Input>),
+    Edition1 {
+        inputs: Vec<Input>,
+        fingerprint: u64,
+    },
     Edition2(Content),
 }
 
@@ -93,14 +96,20 @@ impl RunRequest {
                 "--dry-run needs the cache of edition 2; write edition = 2 at the top of the file",
             ));
         } else {
-            RunInput::Edition1(inputs.into_iter().map(|(input, _)| input).collect())
+            let inputs: Vec<Input> = inputs.into_iter().map(|(input, _)| input).collect();
+            // This fills in the templates, whose mistakes must be found before the definition is stored.
+            let fingerprint = edition1::fingerprint(&inputs, &self.items)?;
+            RunInput::Edition1 {
+                inputs,
+                fingerprint,
+            }
         };
         if let Some(destination) = &self.destination {
             destination.check(&self.definition.name, input.files().as_ref())?;
         }
 
         let hashes = match input {
-            RunInput::Edition1(_) => HashCache::default(),
+            RunInput::Edition1 { .. } => HashCache::default(),
             RunInput::Edition2(_) if self.is_dry => HashCache::load(local_dir).read_only(),
             RunInput::Edition2(_) => HashCache::load(local_dir),
         };
@@ -151,9 +160,8 @@ impl ValidatedRun {
         let env = self.keyed_env();
         let mut stamps = Vec::new();
         let run = match &input {
-            RunInput::Edition1(inputs) => {
-                let fingerprint = edition1::fingerprint(inputs, &request.items)?;
-                edition1::choose(&chooser, request.key.as_deref(), fingerprint, &env).await?
+            RunInput::Edition1 { fingerprint, .. } => {
+                edition1::choose(&chooser, request.key.as_deref(), *fingerprint, &env).await?
             }
             RunInput::Edition2(content) => {
                 stamps = script_stamps(&stored.spec, &definition.dir, &env);
@@ -213,7 +221,7 @@ impl ValidatedRun {
     /// Opens the blob store. Only a run with input files needs one, and edition 2 uses any other to find lost files.
     async fn open_store(&self, runner: &Runner) -> Result<Option<Blobs>> {
         let has_files = match &self.input {
-            RunInput::Edition1(inputs) => inputs.iter().any(|input| input.file.is_some()),
+            RunInput::Edition1 { inputs, .. } => inputs.iter().any(|input| input.file.is_some()),
             RunInput::Edition2(content) => !content.files.is_empty(),
         };
         if has_files {
@@ -222,7 +230,7 @@ impl ValidatedRun {
             return store.map(Some).map_err(|error| error.with_hint(hint));
         }
         match self.input {
-            RunInput::Edition1(_) => Ok(None),
+            RunInput::Edition1 { .. } => Ok(None),
             RunInput::Edition2(_) => Ok(runner.readable_store().await),
         }
     }
@@ -241,7 +249,7 @@ impl RunInput {
     /// Returns the input files in edition 2, whose directory of results keeps a record of them.
     fn files(&self) -> Option<InputFiles> {
         match self {
-            Self::Edition1(_) => None,
+            Self::Edition1 { .. } => None,
             Self::Edition2(content) => Some(InputFiles {
                 root: content.root.clone(),
                 paths: content.paths(),

@@ -56,7 +56,9 @@ impl<'a> StartedRun<'a> {
             events: &request.events,
         };
         let fed = match &self.input {
-            RunInput::Edition1(inputs) => edition1::feed(&feeder, inputs, &request.items).await,
+            RunInput::Edition1 { inputs, .. } => {
+                edition1::feed(&feeder, inputs, &request.items).await
+            }
             RunInput::Edition2(content) => feeder.content(content.clone(), hashes).await,
         };
         // The run can take days, and a kill would lose the names of the uploaded copies.
