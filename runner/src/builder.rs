@@ -240,7 +240,14 @@ async fn follow(
     stop: &CancellationToken,
 ) -> Result<Summary> {
     let watching = watch(runner, &started.run, events);
-    let files = match started.follow(watching, stop).await? {
+    let ended = started.follow(watching, stop).await;
+    if let Some(host) = &runner.host
+        && !stop.is_cancelled()
+        && let Err(error) = host.collect_blobs().await
+    {
+        events.warn(format_args!("cannot delete the unused files: {error}"));
+    }
+    let files = match ended? {
         Ending::Completed(files) => files,
         Ending::Interrupted => return Err(QueueError::stopped().into()),
         Ending::Held { error, delivery } => {

@@ -36,6 +36,9 @@ impl Runner {
     }
 
     /// Returns a handle of the queue, to read results or to cancel a run. [`Queue::shutdown`] releases a local state.
+    ///
+    /// Keep your own jobs out of a local state. Each run deletes the uploads to which no job refers yet, and the command line
+    /// deletes the idle queues that no stage uses.
     pub fn queue(&self) -> Queue {
         match &self.host {
             Some(host) => host.queue(),

@@ -154,7 +154,14 @@ fn a_state_has_one_runner_until_its_queue_is_shut_down() {
         true,
         async {
             let first = Runner::local("state").await.unwrap();
+            let job = first.queue().enqueue("own", &1).await.unwrap();
+            first.queue().cancel(job).await.unwrap();
             finish(copy(&first)).await;
+            first
+                .queue()
+                .get(job)
+                .await
+                .expect("a run keeps the queues of the program");
             let error = Runner::local("state").await.unwrap_err();
             assert_eq!(
                 (error.kind(), error.reason()),
@@ -173,6 +180,18 @@ fn a_state_has_one_runner_until_its_queue_is_shut_down() {
             );
         },
     );
+}
+
+#[tokio::test]
+async fn a_directory_with_other_files_does_not_become_a_state() {
+    let project = tempfile::tempdir().unwrap();
+    for dir in ["log", "work/agent-notes"] {
+        fs::create_dir_all(project.path().join(dir)).unwrap();
+    }
+    let error = Runner::local(project.path()).await.unwrap_err();
+    assert!(error.to_string().contains("has other files"), "{error}");
+    assert!(project.path().join("work/agent-notes").exists());
+    Runner::local(project.path().join("log")).await.unwrap();
 }
 
 #[test]

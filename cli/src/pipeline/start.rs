@@ -161,7 +161,14 @@ impl Start {
             self.watching
                 .follow(&to.queue, run, mode, output, when_stuck),
         );
-        match started.follow(watching, &stop).await? {
+        let ended = started.follow(watching, &stop).await;
+        if let Some(host) = &to.host
+            && !stop.is_cancelled()
+            && let Err(error) = host.clean_up().await
+        {
+            output.warn(format_args!("cannot delete the unused files: {error}"));
+        }
+        match ended? {
             Ending::Completed(_) => Ok(()),
             Ending::Interrupted => Err(mode.interrupted(&started.first)),
             Ending::Held {

@@ -1,6 +1,6 @@
 //! Opens a local state, and repairs what a killed process or an older version has left.
 
-use super::{LocalHost, file_url, leftovers};
+use super::{DIR, LocalHost, file_url, leftovers};
 use crate::error::{Error, Result};
 use quorate_core::error::Reason;
 use quorate_core::log::LogError;
@@ -10,6 +10,7 @@ use quorate_work_queue::service::RequestContext;
 use quorate_work_queue::{
     Blobs, Code, Error as QueueError, NodeConfig, Queue, Resources, StartError,
 };
+use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,9 +18,11 @@ use std::time::Duration;
 
 /// The time in which the replica must activate the newest machine level, which takes one log entry.
 const UPGRADE_MAX: Duration = Duration::from_secs(60);
+/// The content of the `.gitignore` of a state.
+const IGNORE_ALL: &[u8] = b"*\n";
 
 impl LocalHost {
-    /// Opens the state in a directory, or creates it. The jobs that a killed process was running return to their queues.
+    /// Opens the state in a directory, or creates it in a new or empty one. The jobs that a killed process was running return to their queues.
     ///
     /// # Errors
     /// The directory cannot be used. If another process or host has it open, the reason is [`Reason::InUse`].
@@ -27,6 +30,12 @@ impl LocalHost {
         let named = dir.as_ref();
         let unusable = |error: io::Error| Error::file(named, error);
         let dir = std::path::absolute(named).map_err(unusable)?;
+        if has_other_content(&dir) {
+            return Err(Error::file(
+                named,
+                "this directory has other files, which the cleanup could delete; name a new one, such as .quorate",
+            ));
+        }
         create(&dir).map_err(unusable)?;
 
         let mut config = NodeConfig::single(dir.join("log"));
@@ -53,16 +62,24 @@ impl LocalHost {
     }
 }
 
+/// Whether a directory has files and is no state. All below a directory with the usual name belongs to Quorate.
+fn has_other_content(dir: &Path) -> bool {
+    let is_marked = std::fs::read(dir.join(".gitignore")).is_ok_and(|text| text == IGNORE_ALL);
+    if dir.iter().any(|part| part == DIR) || (is_marked && LocalHost::exists(dir)) {
+        return false;
+    }
+    // A process can be killed after it has written the mark, and the root of a volume has `lost+found`.
+    let is_harmless = |name: &OsStr| name == "lost+found" || (name == ".gitignore" && is_marked);
+    let mut entries = dir.read_dir().into_iter().flatten().flatten();
+    entries.any(|entry| !is_harmless(&entry.file_name()))
+}
+
 fn create(dir: &Path) -> io::Result<()> {
     if LocalHost::exists(dir) {
         return Ok(());
     }
     std::fs::create_dir_all(dir)?;
-    // A directory that a program names can be a project with its own list of ignored files.
-    let ignored = dir.join(".gitignore");
-    if !ignored.exists() {
-        std::fs::write(ignored, "*\n")?;
-    }
+    std::fs::write(dir.join(".gitignore"), IGNORE_ALL)?;
     std::fs::create_dir_all(dir.join("log"))
 }
 

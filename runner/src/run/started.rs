@@ -75,19 +75,11 @@ impl<'a> StartedRun<'a> {
     ) -> Result<Ending<E>, E> {
         let request = &self.validated.request;
         let waiting = Box::pin(self.wait_and_deliver(watching));
-        let Some((workers, host)) = request.workers.as_ref().zip(self.runner.host.as_ref()) else {
-            let ended = stop.run_until_cancelled(waiting).await;
-            return ended.unwrap_or(Ok(Ending::Interrupted));
+        let ended = match request.workers.as_ref().zip(self.runner.host.as_ref()) {
+            Some((workers, host)) => workers.work_until(host, &self.first, waiting, stop).await?,
+            None => stop.run_until_cancelled(waiting).await,
         };
-        let Some(ended) = workers.work_until(host, &self.first, waiting, stop).await? else {
-            return Ok(Ending::Interrupted);
-        };
-        if let Err(error) = host.clean_up().await {
-            request
-                .events
-                .notice(format_args!("cannot delete the unused files: {error}"));
-        }
-        ended
+        ended.unwrap_or(Ok(Ending::Interrupted))
     }
 
     /// Writes the results that a held run has, and returns their directory. Edition 1 cannot, because it never replaces a file.
