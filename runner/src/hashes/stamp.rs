@@ -1,6 +1,6 @@
 //! Recognizes whether a local file has changed.
 
-use quorate_work_queue::internal::Digest;
+use quorate_work_queue::internal::{Digest, blocking};
 use serde::{Deserialize, Serialize};
 use std::fs::Metadata;
 use std::io::Read as _;
@@ -73,6 +73,12 @@ pub(crate) fn sha256(path: &Path) -> std::io::Result<String> {
             read => hash.update(&buffer[..read]),
         }
     }
+}
+
+/// Like [`sha256`], on a thread that may block. A large file would otherwise stall the runtime of an application.
+pub(crate) async fn sha256_in_background(path: &Path) -> std::io::Result<String> {
+    let path = path.to_owned();
+    blocking(move || sha256(&path)).await
 }
 
 #[cfg(test)]

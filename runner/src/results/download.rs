@@ -4,7 +4,7 @@ pub(crate) use super::staging::{Staging, place};
 
 use crate::agent::output_paths;
 use crate::error::{Error, Result};
-use crate::hashes::stamp::sha256;
+use crate::hashes::stamp::sha256_in_background;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::Reason;
 use quorate_core::system::sync_dir;
@@ -97,14 +97,17 @@ pub async fn expand(files: &[Blob], store: Result<&Blobs>) -> Result<Vec<Blob>> 
 /// it has written before.
 pub async fn write_missing(
     dir: &Path,
-    mut files: Vec<(PathBuf, Content<'_>)>,
+    files: Vec<(PathBuf, Content<'_>)>,
     store: Option<&Blobs>,
 ) -> Result<()> {
-    files.retain(|(path, content)| !has_content(&dir.join(path), content));
-    files
-        .iter()
-        .try_for_each(|(path, _)| check_free(dir, path))?;
-    write(dir, &files, store).await
+    let mut missing = Vec::new();
+    for (path, content) in files {
+        if !has_content(&dir.join(&path), &content).await {
+            check_free(dir, &path)?;
+            missing.push((path, content));
+        }
+    }
+    write(dir, &missing, store).await
 }
 
 /// Writes files below `dir` that must not exist yet. Each appears only when it is complete.
@@ -145,7 +148,7 @@ fn check_free(dir: &Path, path: &Path) -> Result<()> {
 }
 
 /// Whether a regular file with this content exists.
-fn has_content(path: &Path, content: &Content<'_>) -> bool {
+async fn has_content(path: &Path, content: &Content<'_>) -> bool {
     let Some(found) = path
         .symlink_metadata()
         .ok()
@@ -159,7 +162,10 @@ fn has_content(path: &Path, content: &Content<'_>) -> bool {
                 && std::fs::read(path).is_ok_and(|content| content == *bytes)
         }
         Content::File(blob) => {
-            found.len() == blob.size && sha256(path).is_ok_and(|hash| hash == *blob.sha256)
+            found.len() == blob.size
+                && sha256_in_background(path)
+                    .await
+                    .is_ok_and(|hash| hash == *blob.sha256)
         }
     }
 }

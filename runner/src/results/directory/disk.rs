@@ -5,7 +5,7 @@ use super::plan::{FilesOnDisk, Found, Plan, parents};
 use super::record::{Files, is_allowed};
 use crate::error::{Error, Result};
 use crate::event::Events;
-use crate::hashes::stamp::{Stamp, sha256};
+use crate::hashes::stamp::{Stamp, sha256_in_background};
 use crate::results::download::{self, DOWNLOADS_MAX, Staging};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::system::{sync_all, sync_dir};
@@ -40,49 +40,22 @@ pub(super) async fn lock(dir: &Path, events: &Events) -> Result<File> {
 }
 
 /// Finds what the directory has. It reads only files whose stamp is unknown, and that the run may change.
-pub(super) fn examine<'a>(
+pub(super) async fn examine<'a>(
     dir: &Path,
     wanted: &'a [ResultFile<'a>],
     recorded: &'a Files,
     released: &'a BTreeSet<&'a str>,
 ) -> FilesOnDisk<'a> {
-    let results = BTreeSet::from_iter(
-        wanted
-            .iter()
-            .map(|it| it.path.as_str())
-            .filter(|it| is_allowed(it)),
-    );
-    let paths = results
+    let results: BTreeSet<&str> = wanted
+        .iter()
+        .map(|file| file.path.as_str())
+        .filter(|path| is_allowed(path))
+        .collect();
+    let files = results
         .iter()
         .copied()
         .chain(recorded.keys().map(String::as_str));
-    let paths = BTreeSet::from_iter(paths.flat_map(|path| parents(path).chain([path])));
-    let look = |path: &str| match dir.join(path).symlink_metadata() {
-        Ok(it) if it.is_file() => {
-            let stamp = Stamp::of(&it);
-            let mut claims = recorded.get(path).into_iter().flatten();
-            if let Some(claim) = claims.clone().find(|it| it.stamp == Some(stamp)) {
-                return Found::File(stamp, Some(claim.sha256.clone()));
-            }
-            let matters = results.contains(path)
-                || claims.any(|it| it.stamp.is_none() || released.contains(it.input.as_str()));
-            match matters.then(|| sha256(&dir.join(path))).transpose() {
-                Ok(hash) => Found::File(stamp, hash),
-                Err(error) => Found::Unusable(format!(
-                    "{path}: {error}; make it readable, or move it away"
-                )),
-            }
-        }
-        Ok(it) if it.is_dir() => {
-            match results.contains(path) && has_only_recorded(dir, path, recorded) {
-                true => Found::RecordedDir,
-                false => Found::Dir,
-            }
-        }
-        Ok(_) => Found::Unusable(format!("{path} is a link or a special file; move it away")),
-        Err(error) if error.kind() == ErrorKind::NotFound => Found::Missing,
-        Err(error) => Found::Unusable(format!("{path}: {error}")),
-    };
+    let paths: BTreeSet<&str> = files.flat_map(|path| parents(path).chain([path])).collect();
     let mut found = BTreeMap::<&str, Found>::new();
     // Each path follows its parent.
     for path in paths {
@@ -92,7 +65,7 @@ pub(super) fn examine<'a>(
         {
             Some(Found::Missing | Found::File(..)) => Found::Missing,
             Some(Found::Unusable(reason)) => Found::Unusable(reason.clone()),
-            _ => look(path),
+            _ => look(dir, path, results.contains(path), recorded, released).await,
         };
         found.insert(path, here);
     }
@@ -101,6 +74,49 @@ pub(super) fn examine<'a>(
         recorded,
         released,
         found,
+    }
+}
+
+/// Finds what is at one path, whose parents are directories.
+async fn look(
+    dir: &Path,
+    path: &str,
+    is_result: bool,
+    recorded: &Files,
+    released: &BTreeSet<&str>,
+) -> Found {
+    let metadata = match dir.join(path).symlink_metadata() {
+        Ok(metadata) => metadata,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Found::Missing,
+        Err(error) => return Found::Unusable(format!("{path}: {error}")),
+    };
+    if metadata.is_dir() {
+        if is_result && has_only_recorded(dir, path, recorded) {
+            return Found::RecordedDir;
+        }
+        return Found::Dir;
+    }
+    if !metadata.is_file() {
+        return Found::Unusable(format!("{path} is a link or a special file; move it away"));
+    }
+
+    let stamp = Stamp::of(&metadata);
+    let claims = recorded.get(path).map_or(&[][..], Vec::as_slice);
+    if let Some(claim) = claims.iter().find(|claim| claim.stamp == Some(stamp)) {
+        return Found::File(stamp, Some(claim.sha256.clone()));
+    }
+    let may_change = is_result
+        || claims
+            .iter()
+            .any(|claim| claim.stamp.is_none() || released.contains(claim.input.as_str()));
+    if !may_change {
+        return Found::File(stamp, None);
+    }
+    match sha256_in_background(&dir.join(path)).await {
+        Ok(hash) => Found::File(stamp, Some(hash)),
+        Err(error) => Found::Unusable(format!(
+            "{path}: {error}; make it readable, or move it away"
+        )),
     }
 }
 

@@ -16,7 +16,7 @@ mod tests;
 use super::{RunResults, WrittenFile};
 use crate::error::{Error, Result};
 use crate::event::Events;
-use crate::hashes::stamp::sha256;
+use crate::hashes::stamp::sha256_in_background;
 use crate::inputs::paths::common_dir;
 use crate::results::download::{self, Content, Staging};
 use names::{Origin, ResultFile};
@@ -173,7 +173,7 @@ impl Directory<'_> {
             true => covered(self.prunes),
             false => BTreeSet::new(),
         };
-        let facts = disk::examine(dir, &wanted, &old.files, &released);
+        let facts = disk::examine(dir, &wanted, &old.files, &released).await;
         let plan = facts.plan();
         let mut new = Record::new(scope.root.clone(), old.files.clone(), old.sources.clone());
         let adds_sources = wanted.iter().any(|it| it.input == NO_INPUT);
@@ -240,7 +240,8 @@ async fn hash(content: Content<'_>, staging: &Staging, store: Option<&Blobs>) ->
         // A reference from a user may lack the hash.
         Content::File(_) => {
             let path = staging.fetch(content, store).await?;
-            let hash = sha256(&path).and_then(|hash| std::fs::remove_file(&path).map(|()| hash));
+            let hash = sha256_in_background(&path).await;
+            let hash = hash.and_then(|hash| std::fs::remove_file(&path).map(|()| hash));
             hash.map_err(|error| Error::file(&path, error))
         }
     }
