@@ -483,10 +483,26 @@ impl From<&Error> for Problem {
 pub struct ProblemBody {
     #[serde(flatten)]
     pub problem: Problem,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "or_default",
+        skip_serializing_if = "Option::is_none"
+    )]
     reason: Option<String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        default,
+        deserialize_with = "or_default",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     hints: Vec<Hint>,
+}
+
+/// Ignores a member with another type, as RFC 9457 requires. Otherwise, advice from a later version could hide the outcome.
+fn or_default<'de, D: Deserializer<'de>, T: serde::de::DeserializeOwned + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    let value = serde_json::Value::deserialize(deserializer)?;
+    Ok(serde_json::from_value(value).unwrap_or_default())
 }
 
 impl From<&Error> for ProblemBody {
@@ -568,6 +584,16 @@ mod tests {
             Error::invalid("node 4 is not a learner; `quorate cluster status` shows the roles");
         assert_eq!(codec::encode(&advised()), codec::encode(&plain));
         assert_eq!(advised().message(), "node 4 is not a learner");
+    }
+
+    #[test]
+    fn unreadable_advice_does_not_hide_the_error() {
+        let mut body = serde_json::to_value(ProblemBody::from(&advised())).unwrap();
+        body["hints"] = serde_json::json!([{"link": "later"}]);
+        body["reason"] = 7.into();
+        let received = Error::from(serde_json::from_value::<ProblemBody>(body).unwrap());
+        assert_eq!(received, advised());
+        assert!(received.hints().is_empty());
     }
 
     #[test]
