@@ -10,8 +10,8 @@ use quorate_core::runtime::settings::FlagValues;
 use quorate_core::text::shell_word;
 use std::sync::{LazyLock, OnceLock};
 
-/// The settings that decide which cluster a client uses.
-const SELECTING: [&str; 4] = ["context", "servers", "store", "config"];
+/// The settings that decide which cluster and blob store a client uses.
+const SELECTING: [&str; 5] = ["context", "servers", "store", "config", "blobs"];
 
 /// The commands that have the flag `--context`, but mostly run without a context, because they are no clients.
 const SERVERS: [&str; 6] = [
@@ -152,10 +152,22 @@ impl Adviser {
         format!("quorate {}", words.join(" "))
     }
 
+    /// Returns the flag with which the user has named the blob store, for the command of a worker.
+    pub(crate) fn blobs_flag(&self) -> Vec<&str> {
+        match self.invocation.flags.get("blobs") {
+            Some(url) => vec!["--blobs", url],
+            None => Vec::new(),
+        }
+    }
+
     /// Adapts a text that has no hints, because it comes from an old server or from a format without them.
     pub(crate) fn foreign(&self, text: &str) -> String {
-        let text = legacy::with_settings(text, |name| self.setting(name));
-        legacy::with_commands(&text, |words| {
+        self.of_worker(&legacy::with_settings(text, |name| self.setting(name)))
+    }
+
+    /// Like [`Self::foreign`], for a text that can quote a worker. The settings in it are those of that worker, and stay as they are.
+    pub(crate) fn of_worker(&self, text: &str) -> String {
+        legacy::with_commands(text, |words| {
             let flags = ["--context", "--servers", "--local"];
             let is_complete = words.iter().any(|word| flags.contains(&word.as_str()));
             if is_complete || *self.selection() == Selection::Implicit || !self.is_client(&words) {
@@ -307,5 +319,9 @@ mod tests {
         };
         assert_eq!(hint("blobs"), "set the context's `blobs`");
         assert_eq!(hint("data_dir"), "set QUORATE_DATA_DIR");
+        assert_eq!(
+            adviser(east()).of_worker("set QUORATE_BLOBS"),
+            "set QUORATE_BLOBS"
+        );
     }
 }

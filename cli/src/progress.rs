@@ -86,7 +86,7 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                     printed = changed;
                 }
                 let is_waiting = !snapshot.waiting.is_empty();
-                let waiting = on_one_line(&output.adviser().foreign(&snapshot.waiting));
+                let waiting = on_one_line(&output.adviser().of_worker(&snapshot.waiting));
                 if !is_waiting {
                     (waiting_since, is_noted) = (last_response, false);
                 } else if !is_noted

@@ -134,7 +134,7 @@ impl WatchOptions {
             }
             notice += &lines;
             let stages = stage_table(view).to_text(false, terminal_width(std::io::stderr()));
-            let reasons = output.adviser().foreign(&waiting.join("\n"));
+            let reasons = output.adviser().of_worker(&waiting.join("\n"));
             let screen = format!("{}\n\n{stages}\n{reasons}", run_line(view));
             Ok(Snapshot {
                 progress: Progress::Screen(screen),
@@ -152,7 +152,7 @@ impl WatchOptions {
             Ok(()) = tokio::signal::ctrl_c(), if !is_local => Err(mode.interrupted(first)),
         };
         match holder {
-            Some(job) => Ok(Some(held(first.id, job, mode))),
+            Some(job) => Ok(Some(held(first, job, mode))),
             None => outcome.map(|()| None),
         }
     }
@@ -279,8 +279,8 @@ fn remedy(run: &RunView, adviser: &Adviser) -> String {
 }
 
 /// Returns the failure of a command that ends because only dead jobs are left, such as `job`.
-fn held(id: RunId, job: JobId, mode: Mode) -> Failure {
-    let problem = format!("run {id} is held, and only dead jobs are left");
+fn held(run: &RunView, job: JobId, mode: Mode) -> Failure {
+    let problem = format!("run {} is held, and only dead jobs are left", run.id);
     if mode != Mode::Local {
         return Failure::refused(problem);
     }
@@ -289,5 +289,5 @@ fn held(id: RunId, job: JobId, mode: Mode) -> Failure {
         .with_hint(Hint::command("", ["jobs", "get", &job], "shows the output of one"))
         .with_hint(Hint::new("repeat this command to run the dead jobs again, with the current commands of the pipeline"))
         .with_hint(Hint::command("to continue without that job, first run", ["jobs", "skip", &job], ""))
-        .with_hint(Hint::command("a skip applies only to this run; if it completes the run,", ["pipeline", "results"], "copies the results"))
+        .with_hint(Hint::command("a skip applies only to this run; if it completes the run,", ["pipeline", "results", run.pipeline.as_str(), "--to", "DIR"], "copies the results"))
 }

@@ -7,7 +7,7 @@ use crate::ffmpeg::Tools;
 use crate::film::settings::{Package, Settings};
 use crate::film::test_film;
 use crate::job::start;
-use crate::job::watch::FilmProgress;
+use crate::job::watch::{FilmProgress, worker_advice};
 use crate::job::{self, blocking};
 use crate::report::{self, Account};
 use crate::say::Teller;
@@ -140,7 +140,9 @@ pub async fn transcode(
         place.push(format!("{:016x}", rand::random::<u64>()));
     }
     let (queue, place) = (queue.clone().blobs(blobs.clone()), place.as_encoded_bytes());
-    let film = start::start(&queue, &options.queue, &order.source, &order.request, place).await?;
+    let mut film =
+        start::start(&queue, &options.queue, &order.source, &order.request, place).await?;
+    film.worker_advice = worker_advice(&options.queue, &options.client.values);
     let is_new = !film.run.is_existing();
     teller.fact(match is_new {
         true => format!("run {} of the pipeline {}", film.run.id(), film.name),
@@ -160,7 +162,7 @@ pub async fn transcode(
         } else if advice_time.take_if(|it| *it <= Instant::now()).is_some() {
             teller.fact(format_args!(
                 "no worker has taken the film yet; if none is running, {}",
-                film.worker_advice()
+                film.worker_advice
             ));
         }
         show(&teller, progress);

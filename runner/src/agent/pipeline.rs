@@ -104,7 +104,7 @@ pub async fn run_stages_in(
                 };
                 stored.spec.stages.iter().filter(is_served).try_for_each(|stage| {
                     let own = spec.stages.iter().find(|own| own.name == stage.name);
-                    let remedy = "start the worker with the file of that version, or store this file with `quorate pipeline apply`";
+                    let remedy = "start the worker with the file of that version, or store this file with `quorate pipeline apply FILE`";
                     compare(pipeline, stage, own, stored.version, remedy)
                 })
             };

@@ -68,16 +68,19 @@ async fn remedy(
         .ok()?;
     let stage = stored.spec.stages.iter().find(|it| it.name == *name)?;
     let has_command = !stage.command.is_empty() || stage.http.is_some();
+    let blobs = adviser.blobs_flag();
     let work = if has_command {
-        adviser.command_line([
+        let command = [
             "pipeline",
             "work",
             release::file(),
             "--stage",
             name.as_str(),
-        ])
+        ];
+        adviser.command_line([&command[..], &blobs].concat())
     } else {
-        adviser.command_line(["work", stage.queue.as_ref()?.as_str(), "--", "COMMAND"])
+        let command = ["work", stage.queue.as_ref()?.as_str()];
+        adviser.command_line([&command[..], &blobs, &["--", "COMMAND"]].concat())
     };
     Some(match (lack, tunnel::kubectl().filter(|_| has_command)) {
         (Lack::Command, kubectl) => {

@@ -22,6 +22,8 @@ pub(super) struct Engine<'a> {
     /// The name of the queue.
     name: &'a str,
     local: Option<&'a Local>,
+    /// How to start workers, if they can be missing.
+    advice: Option<String>,
     /// The number of further failed films whose chunks the local state keeps for the next command.
     keeps: Cell<usize>,
 }
@@ -46,6 +48,7 @@ impl<'a> Engine<'a> {
             blobs,
             name: &options.queue,
             local: None,
+            advice: Some(watch::worker_advice(&options.queue, &options.client.values)),
             keeps: Cell::new(0),
         })
     }
@@ -56,6 +59,7 @@ impl<'a> Engine<'a> {
             blobs: local.blobs.clone(),
             name,
             local: Some(local),
+            advice: None,
             keeps: Cell::new(keeps),
         }
     }
@@ -70,9 +74,7 @@ impl<'a> Engine<'a> {
 
     /// Returns how to start workers, if they can be missing.
     pub(super) fn advice(&self) -> Option<String> {
-        self.local
-            .is_none()
-            .then(|| watch::worker_advice(self.name))
+        self.advice.clone()
     }
 
     /// Waits until there is room for the copies of a source with this size.

@@ -3,10 +3,12 @@
 //! The key of the film identifies the run, so the start can be repeated: by this process after a lost response, or by
 //! another one for the same film.
 
+use super::watch::worker_advice;
 use crate::ffmpeg::Failure;
 use crate::film::settings::Settings;
 use crate::item::Request;
 use anyhow::Context as _;
+use quorate_core::runtime::settings::FlagValues;
 use quorate_work_queue::{Blob, Code, NewRun, PipelineSpec, Queue, Run, RunState};
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
@@ -27,6 +29,8 @@ pub struct Film {
     pub key: String,
     /// The run.
     pub run: Run,
+    /// The advice for a run without workers.
+    pub worker_advice: String,
 }
 
 /// Returns the absolute path of a film. The film is read several times, so it cannot be a pipe.
@@ -87,6 +91,7 @@ pub(crate) async fn start_in(
         name: name.to_owned(),
         key,
         run,
+        worker_advice: worker_advice(name, &FlagValues::new()),
     };
     Ok((film, blob))
 }

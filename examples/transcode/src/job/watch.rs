@@ -7,6 +7,8 @@ use crate::film::summary::Summary;
 use crate::item::{self, ENCODE, SPLIT, SUMMARY_FILE};
 use anyhow::{Context as _, anyhow, bail};
 use futures::TryStreamExt as _;
+use quorate_core::runtime::settings::FlagValues;
+use quorate_core::text::shell_word;
 use quorate_work_queue::{Blobs, RunState, RunView, StageState};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -41,9 +43,15 @@ impl FilmProgress {
     }
 }
 
-/// Returns how to start workers for a queue.
-pub(crate) fn worker_advice(queue: &str) -> String {
-    format!("start workers with: quorate work {queue} -- transcode item")
+/// Returns how to start workers for a queue. The command repeats the flags that select the cluster and its blob store.
+pub(crate) fn worker_advice(queue: &str, flags: &FlagValues) -> String {
+    let mut command = format!("quorate work {queue}");
+    for name in ["context", "servers", "blobs"] {
+        if let Some(value) = flags.get(name) {
+            command += &format!(" --{name} {}", shell_word(value));
+        }
+    }
+    format!("start workers with: {command} -- transcode item")
 }
 
 impl Film {
@@ -94,7 +102,7 @@ impl Film {
                     self.run.id(),
                     patience.as_secs(),
                     progress.running,
-                    self.worker_advice()
+                    self.worker_advice
                 );
             }
             tokio::time::sleep(INTERVAL).await;
@@ -105,11 +113,6 @@ impl Film {
                 Err(_) => self.run.view().await?,
             };
         }
-    }
-
-    /// Returns the advice for a run without workers.
-    pub fn worker_advice(&self) -> String {
-        worker_advice(&self.name)
     }
 
     /// Copies the files of a completed run to `dir`, and returns its summary.
@@ -147,5 +150,24 @@ impl Film {
             true => Failure::Unreadable(text).into(),
             false => anyhow!("{text}\nRun the same command again to retry these jobs."),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suggested_workers_use_the_cluster_and_the_store_of_the_command() {
+        let flags = [
+            ("servers", "a:1"),
+            ("blobs", "file:///my films"),
+            ("log", "info"),
+        ];
+        let flags = flags.map(|(name, value)| (name, value.to_owned())).into();
+        assert_eq!(
+            worker_advice("q", &flags),
+            "start workers with: quorate work q --servers a:1 --blobs 'file:///my films' -- transcode item"
+        );
     }
 }
