@@ -54,7 +54,8 @@ pub struct Summary {
     pub cached: u64,
     /// The results in the directory of [`RunBuilder::to`], including those that were up to date already.
     pub files: Vec<PathBuf>,
-    /// The final state of the run and of its stages.
+    /// The final state of the run and of its stages. On a cluster, a second run can follow a continued one, to check its results
+    /// against the present workers. This is then the state of the second run.
     pub view: RunView,
 }
 
@@ -74,6 +75,8 @@ impl Runner {
 
 impl RunBuilder {
     /// Adds items: a file, the files that match a pattern such as `in/**/*.mkv`, or one JSON payload. Call it as often as needed.
+    ///
+    /// The name of an existing file is never taken for a pattern or a payload. A pattern follows bash, and so skips hidden files.
     pub fn inputs(mut self, inputs: impl AsRef<OsStr>) -> Self {
         self.inputs.push(inputs.as_ref().to_owned());
         self
@@ -152,7 +155,11 @@ impl RunBuilder {
         let Some(second) = until_stopped(&stop, started.check_again()).await? else {
             return Ok(summary);
         };
-        follow(&runner, &second, &events, &stop).await
+        // The second run takes the results of the first from the cache, but their commands have run for this call.
+        let mut checked = follow(&runner, &second, &events, &stop).await?;
+        checked.executed += summary.executed;
+        checked.cached = checked.cached.saturating_sub(summary.executed);
+        Ok(checked)
     }
 
     async fn validate(self, events: Events) -> Result<ValidatedRun> {
@@ -223,7 +230,7 @@ impl Run {
         self.events.recv().await
     }
 
-    /// Waits until the run is completed and its results are written. Unread events are dropped.
+    /// Waits until the run is completed and its results are written. Unread events are dropped, including warnings.
     ///
     /// # Errors
     /// If only dead jobs are left, the reason is [`Reason::DeadJobs`], and the text has the error of one. In edition 2, the results

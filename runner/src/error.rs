@@ -1,7 +1,7 @@
 //! The error of the runner.
 
 use quorate_core::error::{Hint, Reason};
-use quorate_work_queue::{BlobError, Error as QueueError};
+use quorate_work_queue::{BlobError, Code, Error as QueueError, Kind};
 use std::fmt;
 use std::path::Path;
 
@@ -12,8 +12,9 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 #[error("{}", .details.detail)]
 pub struct Error {
     kind: ErrorKind,
-    /// The text, the reason and the hints. The code has a meaning only for [`ErrorKind::Queue`].
+    /// The text, the reason and the hints. The code has a meaning only if a request has failed.
     details: QueueError,
+    is_of_request: bool,
 }
 
 /// What a caller can do about an [`Error`].
@@ -22,14 +23,12 @@ pub struct Error {
 pub enum ErrorKind {
     /// An argument is wrong, such as a pattern that matches no file.
     Usage,
-    /// A file, a directory or a program cannot be used, such as a pipeline file with a mistake.
+    /// A file, a directory, a program or a credential cannot be used, such as a pipeline file with a mistake.
     Config,
     /// The run has ended without all its results, or would harm other work.
     Refused,
-    /// The same call can succeed later, and then continues the run.
+    /// The same call can succeed later, for example after an outage of the cluster. It then continues the run.
     Temporary,
-    /// A request to the queue has failed. [`Error::queue_error`] returns its error.
-    Queue,
 }
 
 impl Error {
@@ -53,14 +52,18 @@ impl Error {
         self.details.hints()
     }
 
-    /// Returns the error of the request that has failed, for [`ErrorKind::Queue`].
+    /// Returns the error of the queue, if a request has failed.
     pub fn queue_error(&self) -> Option<&QueueError> {
-        (self.kind == ErrorKind::Queue).then_some(&self.details)
+        self.is_of_request.then_some(&self.details)
     }
 
     fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
         let details = QueueError::invalid(message.to_string());
-        Self { kind, details }
+        Self {
+            kind,
+            details,
+            is_of_request: false,
+        }
     }
 
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
@@ -87,13 +90,11 @@ impl Error {
     /// Creates the error for a request that has failed because of a file or a setting of this host.
     pub(crate) fn of_setup(details: QueueError) -> Self {
         let kind = ErrorKind::Config;
-        Self { kind, details }
-    }
-
-    /// Creates the error for a request that the queue would refuse because of an argument.
-    pub(crate) fn of_usage(details: QueueError) -> Self {
-        let kind = ErrorKind::Usage;
-        Self { kind, details }
+        Self {
+            kind,
+            details,
+            is_of_request: false,
+        }
     }
 
     /// Converts an error that the runner has found by itself, for a caller that handles only those of the queue.
@@ -121,8 +122,17 @@ impl fmt::Debug for Error {
 
 impl From<QueueError> for Error {
     fn from(details: QueueError) -> Self {
-        let kind = ErrorKind::Queue;
-        Self { kind, details }
+        let kind = match details.code {
+            Code::InvalidArgument | Code::TooLarge => ErrorKind::Usage,
+            Code::Unauthenticated | Code::Forbidden => ErrorKind::Config,
+            _ if details.outcome == Kind::Rejected => ErrorKind::Refused,
+            _ => ErrorKind::Temporary,
+        };
+        Self {
+            kind,
+            details,
+            is_of_request: true,
+        }
     }
 }
 
@@ -131,6 +141,24 @@ impl From<BlobError> for Error {
         match error {
             BlobError::Unavailable { .. } => Self::temporary(error),
             _ => Self::config(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_request_is_temporary_unless_it_is_rejected() {
+        for &code in Code::ALL {
+            let error = Error::from(QueueError::new(code, "x"));
+            assert_eq!(
+                error.kind() == ErrorKind::Temporary,
+                code.kind() != Kind::Rejected,
+                "{code}"
+            );
+            assert_eq!(error.queue_error().map(|error| error.code), Some(code));
         }
     }
 }

@@ -40,4 +40,6 @@ pub use hashes::FileHash;
 #[doc(inline)]
 pub use local::LocalHost;
 pub use quorate_core::error::{Hint, Reason};
+#[doc(no_inline)]
+pub use quorate_work_queue::{Blobs, Queue, RunId, RunView};
 pub use runner::Runner;

@@ -4,6 +4,7 @@ use crate::choice::is_stuck;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::inputs::input_of;
+use crate::local;
 use crate::runner::{Runner, command_hint};
 use quorate_core::error::{Hint, Reason};
 use quorate_core::text::on_one_line;
@@ -43,7 +44,7 @@ pub(crate) async fn watch(runner: &Runner, run: &Run, events: &Events) -> Result
             changed_at = Instant::now();
         } else if is_stuck(&view) {
             // The cluster creates the jobs of a reduce stage and of a retry in steps, so only a repeated view proves this.
-            return Ok(Some(watcher.held(&view, runner.is_local())));
+            return Ok(Some(watcher.held(&view, runner)));
         } else if changed_at.elapsed() >= EXPLAIN_AFTER {
             watcher.explain_idle_stages(&view).await;
         }
@@ -113,20 +114,25 @@ impl Watcher<'_> {
         }
     }
 
-    fn held(&self, view: &RunView, is_local: bool) -> Error {
+    fn held(&self, view: &RunView, runner: &Runner) -> Error {
         let problem = format!("run {} is held, and only dead jobs are left", view.id);
-        let error = match self.dead.first_key_value() {
-            Some((job, text)) => {
+        let mut error = Error::refused(&problem);
+        if let Some((job, text)) = self.dead.first_key_value() {
+            error = Error::refused(format!("{problem}: {text}"));
+            // The command line cannot open a local state with another name.
+            if runner
+                .local_dir()
+                .is_none_or(|dir| dir.ends_with(local::DIR))
+            {
                 let get = ["jobs", "get", &job.to_string()];
-                Error::refused(format!("{problem}: {text}")).with_hint(command_hint(
-                    is_local,
+                error = error.with_hint(command_hint(
+                    runner.is_local(),
                     "",
                     &get,
                     "shows its output",
-                ))
+                ));
             }
-            None => Error::refused(problem),
-        };
+        }
         let hint = Hint::new("correct the cause, and start the run again");
         error.with_hint(hint).with_reason(Reason::DeadJobs)
     }

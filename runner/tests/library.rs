@@ -90,7 +90,7 @@ fn a_dead_job_is_reported_and_the_other_results_are_written() {
         true,
         async {
             fs::write("in/b", "bad").unwrap();
-            let runner = Runner::local("state").await.unwrap();
+            let runner = Runner::local(".quorate").await.unwrap();
             let mut run = copy(&runner).start().await.unwrap();
             let mut warnings = Vec::new();
             while let Some(event) = run.next().await {
@@ -259,6 +259,11 @@ fn a_cluster_runs_the_same_call_and_says_which_stage_lacks_workers() {
                 .starts_with("stage copy waits: no worker")
             {}
 
+            let id = run.id();
+            drop(run);
+            let continued = copy(&runner).start().await.unwrap();
+            assert_eq!(continued.id(), id);
+
             let (name, spec) = quorate_runner::definition::read(Path::new("copy.toml")).unwrap();
             let mut config = agent::Config::new("copy", JobExecutor::Command(Vec::new()));
             config.blobs = Some(url);
@@ -274,7 +279,10 @@ fn a_cluster_runs_the_same_call_and_says_which_stage_lacks_workers() {
             );
             let client = async {
                 let _stop = stop.drop_guard_ref();
-                assert_eq!(run.finish().await.unwrap().executed, 2);
+                // A second run checks the results of a continued one.
+                let summary = continued.finish().await.unwrap();
+                assert_ne!(summary.view.id, id);
+                assert_eq!((summary.executed, summary.cached), (2, 0));
                 assert_eq!(finish(copy(&runner)).await.cached, 2);
             };
             let (worked, ()) = tokio::join!(Box::pin(worker), client);

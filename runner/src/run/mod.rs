@@ -77,8 +77,7 @@ impl RunRequest {
         inputs: Vec<(Input, PathBuf)>,
     ) -> Result<ValidatedRun> {
         self.resume.check_stage(&spec)?;
-        spec.check_run(&self.params, None)
-            .map_err(Error::of_usage)?;
+        spec.check_run(&self.params, None)?;
         stale::warn_of_undeclared_files(&spec, &self.definition.dir, self.env(), &self.events);
         stale::warn_of_files_in_params(&spec, &self.params, &self.events);
         let images = match &self.workers {
