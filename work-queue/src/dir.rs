@@ -240,7 +240,7 @@ impl Dir {
         Ok(())
     }
 
-    /// Creates a temporary file that [`Replacement::finish`] renames to `path` below this directory. Creates and syncs its
+    /// Creates a temporary file that `Replacement::finish` renames to `path` below this directory. Creates and syncs its
     /// parents.
     pub fn replace_file(&self, path: &str) -> io::Result<(Replacement, File)> {
         let create = |dir: &Self, parent: &str| dir.create_dirs(parent, Self::sync);

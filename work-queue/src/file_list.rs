@@ -140,7 +140,7 @@ impl FileList {
         })
     }
 
-    /// Copies the [files in other folders](Self::files_elsewhere), stores the list, and returns the references for the state.
+    /// Copies the files in other folders, stores the list, and returns the references for the state.
     #[doc(hidden)]
     pub async fn store(mut self, blobs: &Blobs) -> Result<Vec<Blob>, BlobError> {
         let mut copies = Vec::new();

@@ -32,7 +32,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Reverses [`Queue::store_payload`]. `is_payload` selects the inputs that can contain the payload.
+    /// Reverses `store_payload`. `is_payload` selects the inputs that can contain the payload.
     #[doc(hidden)]
     pub async fn load_payload(
         &self,

@@ -94,7 +94,7 @@ fn advice_for_the_local_state_acts_on_no_cluster() {
     home.ends(
         1,
         "pipeline run p.toml 1 --local",
-        "`quorate pipeline results --local`",
+        "`quorate pipeline results p --to DIR --local`",
     );
     home.ends(0, "blobs usage --local", "");
     // `queue causes` has no `--local`.

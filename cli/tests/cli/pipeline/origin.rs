@@ -146,6 +146,6 @@ fn the_run_of_a_watched_file_names_it() {
 fn a_wrong_label_stores_no_definition() {
     let project = Project::new(&[stage("copy", "map", &[], COPY)]);
     let (_, error) = project.ends(2, "pipeline run p.yaml 1 --label t={ext} --local");
-    assert!(error.contains("ext"), "{error}");
+    assert!(error.contains("a placeholder for files"), "{error}");
     assert!(!project.path(".quorate").exists());
 }
