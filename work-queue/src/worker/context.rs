@@ -186,6 +186,7 @@ impl Context {
 
     /// Whether the worker shuts down, or begins to do so soon. A signal to all processes of a service can end the work of a job
     /// before it reaches the worker.
+    #[cfg(feature = "agent")]
     #[doc(hidden)]
     pub async fn drains_soon(&self) -> bool {
         let draining = tokio::time::timeout(quorate_core::signals::SPREAD_MAX, self.draining());
