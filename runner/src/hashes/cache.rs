@@ -1,6 +1,6 @@
 //! Remembers the hashes of local files, and their copies in the blob store, so that only changed files are read and uploaded.
 
-use super::memo_file::{self, Entries, Entry};
+use super::cache_file::{self, Entries, Entry};
 use super::stamp::{Stamp, sha256};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
@@ -40,11 +40,11 @@ impl HashCache {
             return Self::at(Some(dir.join("hashes")), project.to_owned());
         }
         let current = std::env::current_dir().unwrap_or_default();
-        Self::at(memo_file::in_user_cache(&current), PathBuf::new())
+        Self::at(cache_file::in_user_cache(&current), PathBuf::new())
     }
 
     fn at(file: Option<PathBuf>, base: PathBuf) -> Self {
-        let entries = file.as_deref().and_then(memo_file::read);
+        let entries = file.as_deref().and_then(cache_file::read);
         Self {
             file,
             base,
@@ -137,7 +137,7 @@ impl HashCache {
         if self.is_changed.swap(false, Ordering::Relaxed)
             && let Some(file) = &self.file
         {
-            let _best_effort = memo_file::write(file, &lock(&self.entries));
+            let _best_effort = cache_file::write(file, &lock(&self.entries));
         }
     }
 
@@ -233,9 +233,9 @@ mod tests {
         std::fs::create_dir(&old).unwrap();
         std::fs::write(old.join("a"), "one").unwrap();
         hash(&old).await;
-        let mut entries = memo_file::read(&old.join("state/hashes")).unwrap();
+        let mut entries = cache_file::read(&old.join("state/hashes")).unwrap();
         entries.get_mut("a").unwrap().sha256 = "planted".into();
-        memo_file::write(&old.join("state/hashes"), &entries).unwrap();
+        cache_file::write(&old.join("state/hashes"), &entries).unwrap();
 
         let new = dir.path().join("new");
         std::fs::rename(&old, &new).unwrap();

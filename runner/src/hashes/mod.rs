@@ -4,7 +4,7 @@
 //! An application that keeps hashes in its own records gets the same rule from [`FileHash`].
 
 mod cache;
-mod memo_file;
+mod cache_file;
 pub(crate) mod stamp;
 
 pub(crate) use cache::{HashCache, changed};

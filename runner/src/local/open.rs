@@ -22,7 +22,8 @@ const UPGRADE_MAX: Duration = Duration::from_secs(60);
 const IGNORE_ALL: &[u8] = b"*\n";
 
 impl LocalHost {
-    /// Opens the state in a directory, or creates it in a new or empty one. The jobs that a killed process was running return to their queues.
+    /// Opens the state in a directory, or creates it in a new or empty one. The jobs that a killed process was running return to
+    /// their queues.
     ///
     /// # Errors
     /// The directory cannot be used. If another process or host has it open, the reason is [`Reason::InUse`].
