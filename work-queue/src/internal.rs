@@ -1,7 +1,7 @@
 //! The private parts of this crate that `quorate-runner` builds on. That crate depends on exactly this version.
 
 pub use crate::blobs::{
-    Digest, OWN, Source, disk_hint, file_name, is_value, is_value_or_command_result,
+    Digest, OWN, Source, StandIns, disk_hint, file_name, is_value, is_value_or_command_result,
 };
 #[cfg(unix)]
 pub use crate::dir::{Dir, modified};

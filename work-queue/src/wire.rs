@@ -321,7 +321,7 @@ enums! {
     Overlap = Overlap { Allow Hold Skip } + Allow
     StageKind = StageKind { Map Copier Filter Splitter Sharder Merger Join Reduce } + Map
     JoinBy = JoinBy { Input }
-    CacheAction = CacheAction { Bypass Store Reuse Unpinned } + Bypass
+    CacheAction = CacheAction { Bypass Store Reuse Unpinned Restore } + Bypass
     RunState = RunState { Open Running Held Completed Cancelled }
     StageState = StageState { Waiting Running Held Completed Cancelled }
 }
@@ -399,7 +399,7 @@ messages! {
     Completion = Complete { result result_is_json outputs log handover cache }
     CacheKey = CacheKey { item recipe }
     CacheNote = CacheNote { key action items files file_bytes }
-    CacheLookup = CacheLookup { entry other_recipe }
+    CacheLookup = CacheLookup { entry other_recipe evicted }
     PipelineSpec = PipelineSpec { name stages retention_ms free_intermediate_files edition cache_retention_ms cache_max_bytes }
     Stage = Stage {
         name kind from queue command http label values drop_exit_code routes shards group job emits
@@ -409,11 +409,11 @@ messages! {
     StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent timeout_ms }
     PipelineView = Pipeline { name version spec, created = created_ms }
     Item = Item { payload payload_is_json inputs labels }
-    NewRun = NewRun { key items open fingerprint key_window_ms traceparent params from again }
+    NewRun = NewRun { key items open fingerprint key_window_ms traceparent params from again absent_files }
     Handover = Handover { drop routes }
     StageInfo = StageInfo { pipeline version run name kind path emitted drop_exit_code edition forced }
     RunView = Run {
-        id pipeline version key state items open stages eta_ms revision fingerprint params,
+        id pipeline version key state items open stages eta_ms revision fingerprint params absent_files,
         created = created_ms, finished = finished_ms, requested = requested_ms
     }
     StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms cached mixed unpinned }

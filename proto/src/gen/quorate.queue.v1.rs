@@ -1710,6 +1710,9 @@ pub struct CacheLookup {
     /// Without an entry: the recipe with which the same item was last processed.
     #[prost(string, optional, tag = "2")]
     pub other_recipe: ::core::option::Option<::prost::alloc::string::String>,
+    /// Without an entry: the completion of one that has given up its files, because the cache was full.
+    #[prost(message, optional, tag = "3")]
+    pub evicted: ::core::option::Option<Complete>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CleanPipelineRequest {
@@ -1832,6 +1835,9 @@ pub struct NewRun {
     /// A completed run with the same key gives it to a new run, instead of being returned.
     #[prost(bool, tag = "9")]
     pub again: bool,
+    /// The client's list of the files that the run does not need in the blob store. Needs machine level 4.
+    #[prost(message, optional, tag = "10")]
+    pub absent_files: ::core::option::Option<Blob>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartRunRequest {
@@ -1994,6 +2000,9 @@ pub struct Run {
     /// The parameters that it overrides.
     #[prost(message, repeated, tag = "15")]
     pub params: ::prost::alloc::vec::Vec<Param>,
+    /// The list from `NewRun`, while the run is unfinished.
+    #[prost(message, optional, tag = "16")]
+    pub absent_files: ::core::option::Option<Blob>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StageStatus {
@@ -2745,6 +2754,9 @@ pub enum CacheAction {
     Reuse = 3,
     /// Nothing, because the worker does not know the digest of its image.
     Unpinned = 4,
+    /// The worker has derived the completion from the entry of the key, whose files are gone. It counts as a use of that entry.
+    /// Needs machine level 4.
+    Restore = 5,
 }
 impl CacheAction {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2758,6 +2770,7 @@ impl CacheAction {
             Self::Store => "CACHE_ACTION_STORE",
             Self::Reuse => "CACHE_ACTION_REUSE",
             Self::Unpinned => "CACHE_ACTION_UNPINNED",
+            Self::Restore => "CACHE_ACTION_RESTORE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2768,6 +2781,7 @@ impl CacheAction {
             "CACHE_ACTION_STORE" => Some(Self::Store),
             "CACHE_ACTION_REUSE" => Some(Self::Reuse),
             "CACHE_ACTION_UNPINNED" => Some(Self::Unpinned),
+            "CACHE_ACTION_RESTORE" => Some(Self::Restore),
             _ => None,
         }
     }

@@ -67,7 +67,8 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
     let jobs = command.new_jobs().iter().flat_map(of_job);
     let inputs = command.new_items().iter().flat_map(|item| &item.inputs);
     let others = command.other_targets().into_iter().map(of_target);
-    jobs.chain(of_inputs(inputs.chain(command.declared_files())))
+    let files = command.declared_files().chain(command.absent_files());
+    jobs.chain(of_inputs(inputs.chain(files)))
         .chain(others)
         .collect()
 }

@@ -99,6 +99,11 @@ pub enum BlobError {
         /// The error of the store or the system.
         error: io::Error,
     },
+    /// A local run reads this file in its place, and it no longer has the content with which the run began.
+    #[error(
+        "{0} has changed or disappeared since the run began; repeat the command to use the present files"
+    )]
+    Changed(PathBuf),
 }
 
 impl BlobError {
@@ -130,7 +135,7 @@ impl BlobError {
     /// the store is invalid.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::NotAStore(_) | Self::Special(_) | Self::Setting(_) => false,
+            Self::NotAStore(_) | Self::Special(_) | Self::Setting(_) | Self::Changed(_) => false,
             Self::Elsewhere { uri, .. } => is_url(uri),
             _ => true,
         }

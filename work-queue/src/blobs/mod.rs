@@ -17,6 +17,7 @@ mod local_file;
 #[cfg(feature = "server")]
 pub(crate) mod remote;
 mod source;
+mod stand_in;
 mod value;
 
 #[cfg(all(feature = "node", feature = "s3"))]
@@ -25,6 +26,7 @@ pub use digest::Digest;
 pub use error::BlobError;
 pub use error::disk_hint;
 pub use source::Source;
+pub use stand_in::StandIns;
 pub use value::{is_value, is_value_or_command_result};
 
 use crate::file_io::{blocking, temporary_name};
@@ -55,6 +57,7 @@ const PROBE: &str = ".quorate-probe";
 #[derive(Clone, Debug)]
 pub struct Blobs {
     store: Arc<dyn Store>,
+    stand_ins: Option<Arc<dyn StandIns>>,
 }
 
 /// A file in a listing of the store.
@@ -176,6 +179,13 @@ trait Store: fmt::Debug + fmt::Display + Send + Sync {
 }
 
 impl Blobs {
+    fn of(store: Arc<dyn Store>) -> Self {
+        Self {
+            store,
+            stand_ins: None,
+        }
+    }
+
     /// Opens the store at the URL `file:///absolute/path`, `s3://bucket/prefix`, `gs://bucket/prefix` or
     /// `az://container/prefix`. The last three need the features `s3`, `gcs` and `azure`.
     ///
@@ -201,12 +211,12 @@ impl Blobs {
         #[cfg(feature = "s3")]
         if let Some(bucket) = bucket::Bucket::open(url, &variable, bucket::Access::Write)? {
             let store = Arc::new(bucket);
-            return Ok(Self { store });
+            return Ok(Self::of(store));
         }
         drop(variable);
         let root = url_path(url).ok_or_else(|| BlobError::not_a_store(url))?;
         let store = directory::create(&root)?;
-        Ok(Self { store })
+        Ok(Self::of(store))
     }
 
     /// Opens an existing store like [`Blobs::open`], but writes nothing. Use it to read a store without write access.
@@ -230,12 +240,12 @@ impl Blobs {
         #[cfg(feature = "s3")]
         if let Some(bucket) = bucket::Bucket::open(url, &variable, bucket::Access::Read)? {
             let store = Arc::new(bucket);
-            return Ok(Self { store });
+            return Ok(Self::of(store));
         }
         drop(variable);
         let root = url_path(url).ok_or_else(|| BlobError::not_a_store(url))?;
         let store = directory::existing(&root)?;
-        Ok(Self { store })
+        Ok(Self::of(store))
     }
 
     /// Checks that the store exists and can be written to. A bucket must also enforce conditional writes.
@@ -280,7 +290,10 @@ impl Blobs {
     #[doc(hidden)]
     pub fn with_long_retries(&self) -> Self {
         let store = self.store.with_long_retries();
-        store.map_or_else(|| self.clone(), |store| Self { store })
+        Self {
+            store: store.unwrap_or_else(|| Arc::clone(&self.store)),
+            stand_ins: self.stand_ins.clone(),
+        }
     }
 
     /// Replaces the name in each reference by its absolute URL.
@@ -407,14 +420,13 @@ impl Blobs {
         self.store.size(&self.resolve(uri)?).await
     }
 
-    /// Whether the store has a file with the name and the size of a reference. Its content is not read.
+    /// Whether the store has a file with the name and the size of a reference, or a stand-in for it. Its content is not read.
     #[doc(hidden)]
     pub async fn contains(&self, blob: &Blob) -> Result<bool, BlobError> {
         match self.size(&blob.uri).await {
             Ok(size) => Ok(size == blob.size),
-            Err(
-                BlobError::Missing { .. } | BlobError::Special(_) | BlobError::Elsewhere { .. },
-            ) => Ok(false),
+            Err(BlobError::Missing { .. }) => Ok(self.stand_in(blob).await?.is_some()),
+            Err(BlobError::Special(_) | BlobError::Elsewhere { .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -437,7 +449,22 @@ impl Blobs {
     /// Writes a blob to an open file. Verifies it like [`Blobs::fetch`].
     #[doc(hidden)]
     pub async fn copy(&self, blob: &Blob, to: std::fs::File) -> Result<Blob, BlobError> {
-        self.store.copy(&self.resolve(&blob.uri)?, blob, to).await
+        let name = self.resolve(&blob.uri)?;
+        if self.stand_ins.is_none() {
+            return self.store.copy(&name, blob, to).await;
+        }
+        let failed = |error| BlobError::failed(format!("copying {name}"), error);
+        match self
+            .store
+            .copy(&name, blob, to.try_clone().map_err(failed)?)
+            .await
+        {
+            Err(missing @ BlobError::Missing { .. }) => {
+                let path = self.stand_in(blob).await?.ok_or(missing)?;
+                stand_in::copy(path, blob.clone(), to).await
+            }
+            copied => copied,
+        }
     }
 
     /// Writes a file of a listing to an open file, and returns its size and hash.
@@ -475,7 +502,12 @@ impl Blobs {
     /// # Errors
     /// Fails like [`Blobs::fetch`], or if the blob is larger.
     pub async fn get(&self, blob: &Blob, bytes_max: u64) -> Result<Bytes, BlobError> {
-        let content = self.read(&blob.uri).await?;
+        let content = match self.read(&blob.uri).await {
+            Err(missing @ BlobError::Missing { .. }) => {
+                stand_in::read(&self.stand_in(blob).await?.ok_or(missing)?)?
+            }
+            content => content?,
+        };
         if content.size > bytes_max {
             return Err(BlobError::Damaged {
                 uri: blob.uri.to_string(),
@@ -535,6 +567,14 @@ impl Blobs {
     #[doc(hidden)]
     pub async fn store_file(&self, file: std::fs::File, name: &str) -> Result<Blob, BlobError> {
         let source = Source::file(file, format!("copying a file to {name}"));
+        self.write(name, source).await
+    }
+
+    /// Copies a blob to another name in this store.
+    #[doc(hidden)]
+    pub async fn duplicate(&self, blob: &Blob, name: &str) -> Result<Blob, BlobError> {
+        let Content { size, stream } = self.read(&blob.uri).await?;
+        let source = Source::new(stream, Some(size)).expecting(blob.clone());
         self.write(name, source).await
     }
 

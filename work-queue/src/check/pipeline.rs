@@ -308,6 +308,7 @@ pub(super) fn new_run(run: &mut NewRun) -> Result<(), Error> {
         );
     }
     super::edition::params(&run.params)?;
+    blobs("absent_files", run.absent_files.as_slice())?;
     items(&mut run.items)
 }
 

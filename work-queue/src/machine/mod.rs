@@ -35,6 +35,8 @@ mod workers;
 pub(crate) use jobs::calendar;
 pub use jobs::death::STALLED;
 pub use leader_state::QueueLeaderState;
+#[cfg(feature = "agent")]
+pub use pipelines::Stop;
 pub use queries::statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 pub(crate) use space::blobs::Folder;
 #[cfg(feature = "next-level")]

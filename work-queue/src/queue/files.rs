@@ -5,6 +5,7 @@ use super::large::store_error;
 use crate::blobs::{BlobEntry, BlobError, Blobs, Listing, OWN, Source};
 use crate::file_list::{self, FileList};
 use crate::machine::{Answer, Blob, BlobStoreView, FolderState, Query, limits};
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error, Hint};
 use quorate_core::lock;
@@ -146,6 +147,16 @@ impl Queue {
             Err(BlobError::Damaged { .. }) => Ok(None),
             stored => stored.map(Some).map_err(store_error),
         }
+    }
+
+    /// Like [`Queue::upload`], for content in memory.
+    #[doc(hidden)]
+    pub async fn upload_bytes(&self, name: &str, bytes: Bytes) -> Result<Blob, Error> {
+        let blobs = self.required_blobs()?;
+        let stored = self.store_shared(blobs, "submitted", name, || {
+            Ok(Source::bytes(bytes.clone()))
+        });
+        stored.await.map_err(store_error)
     }
 
     /// Returns for each result of an earlier upload whether it belongs to this cluster, exists, and stays for the whole keep time.

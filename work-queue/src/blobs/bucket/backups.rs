@@ -67,7 +67,7 @@ impl backup::Bucket for BackupBucket {
         let (sender, written) = oneshot::channel();
         let upload = move || {
             let written = runtime().map_err(failed).and_then(|runtime| {
-                let written = runtime.block_on(Blobs { store }.write(&name, source));
+                let written = runtime.block_on(Blobs::of(store).write(&name, source));
                 written.map(drop).map_err(converted)
             });
             // Fails if the node has stopped, which has also ended the content with an error.

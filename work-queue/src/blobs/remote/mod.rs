@@ -63,7 +63,7 @@ impl Blobs {
         let path = format!("{}{query}", path_of(&list));
         let probe = store.get(Method::GET, &path, Retries::short()).await;
         match probe {
-            Err(error) if error.code == Code::NotFound => Ok(Some(Self { store })),
+            Err(error) if error.code == Code::NotFound => Ok(Some(Self::of(store))),
             Err(error) if !matches!(error.code, Code::Unimplemented | Code::InvalidArgument) => {
                 Err(error)
             }

@@ -6,6 +6,9 @@
 //!
 //! The limit on the size applies when a run ends. If each completion applied it, a large run would evict each entry just before
 //! its job asks for it.
+//!
+//! From machine level 4 on, that limit *evicts* a result instead of removing it. The entry gives up its files, and keeps their names
+//! and hashes. A client that has the files in its directory of results can still let the job count as done.
 
 use crate::machine::space::blobs::Folder;
 use crate::machine::state::outcome::CompletionRow;
@@ -13,7 +16,7 @@ use crate::machine::state::rows::PAIR_MEMORY;
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{
     Answer, Blob, CacheAction, CacheKey, CacheLookup, CacheNote, Command, Completion, Item, JobId,
-    PipelineSpec, Reply, RunId, Settlement, blobs_bytes,
+    PipelineSpec, Reply, RunId, Settlement, blobs_bytes, limits,
 };
 use crate::machine::workers::settle::LeaseEnd;
 use quorate_core::table::Table;
@@ -48,8 +51,16 @@ pub(in crate::machine) struct Cache {
 struct Usage {
     /// Workers report the sizes, so their sum could exceed 64 bits.
     bytes: u128,
-    /// In the order of their eviction: inputs before results, which cost more to replace, and then by their last use.
-    order: BTreeSet<(bool, LogTime, EntryKey)>,
+    /// In the order of their eviction.
+    order: BTreeSet<(Class, LogTime, EntryKey)>,
+}
+
+/// Inputs are evicted before results, which cost more to replace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    Input,
+    Result,
+    Evicted,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,11 +81,14 @@ pub(in crate::machine) struct Entry {
     writer: Option<JobId>,
     used: LogTime,
     expires: LogTime,
+    /// Whether it has given up its outputs. `files` then has only a record that is outside the folder of the attempt.
+    is_evicted: bool,
 }
 
 impl Entry {
     fn outputs(&self) -> impl Iterator<Item = &Blob> {
-        self.done.outputs.iter().chain(self.done.log.as_deref())
+        let outputs = self.done.outputs.iter().chain(self.done.log.as_deref());
+        outputs.filter(|_| !self.is_evicted)
     }
 
     pub(in crate::machine) fn blobs(&self) -> impl Iterator<Item = &Blob> {
@@ -83,6 +97,9 @@ impl Entry {
 
     /// Returns the size that counts toward `cache_max_bytes`.
     fn size(&self) -> u128 {
+        if self.is_evicted {
+            return 0;
+        }
         let row = (ENTRY_MEMORY + self.done.bytes() + self.items.len()) as u64;
         let sizes = self
             .outputs()
@@ -106,8 +123,13 @@ impl Entry {
         hash::fold_bytes(self.expires.0, &codec::encode(key))
     }
 
-    fn rank(&self, key: &EntryKey) -> (bool, LogTime, EntryKey) {
-        (key.queue.is_some(), self.used, key.clone())
+    fn rank(&self, key: &EntryKey) -> (Class, LogTime, EntryKey) {
+        let class = match key.queue {
+            None => Class::Input,
+            Some(_) if self.is_evicted => Class::Evicted,
+            Some(_) => Class::Result,
+        };
+        (class, self.used, key.clone())
     }
 }
 
@@ -129,17 +151,20 @@ impl Cache {
     }
 }
 
+fn is_upload(file: &Blob) -> bool {
+    matches!(Folder::of(&file.uri), Some(Folder::Shared(..)))
+}
+
 /// Returns the uploaded copies among the inputs of a run that the cache of its pipeline keeps.
 pub(super) fn kept_inputs(spec: &PipelineSpec, items: &[Item]) -> Vec<Blob> {
     let is_cached = spec.stages.iter().any(|stage| stage.cache == Some(true));
     if !is_cached || spec.free_intermediate_files {
         return Vec::new();
     }
-    let is_copy = |file: &&Blob| matches!(Folder::of(&file.uri), Some(Folder::Shared(..)));
     items
         .iter()
         .flat_map(|it| &it.inputs)
-        .filter(is_copy)
+        .filter(|file| is_upload(file))
         .cloned()
         .collect()
 }
@@ -238,7 +263,8 @@ impl QueueStateMachine {
                 .filter(|it| it.action == CacheAction::Reuse)
         {
             let key = self.entry_key(id, &note.key);
-            match key.and_then(|key| self.cache.rows.get(&key)) {
+            let entry = key.and_then(|key| self.cache.rows.get(&key));
+            match entry.filter(|entry| !entry.is_evicted) {
                 Some(entry) => done.handover.clone_from(&entry.done.handover),
                 None => *settlement = Settlement::Release,
             }
@@ -269,8 +295,20 @@ impl QueueStateMachine {
         );
         row.is_mixed |= *row.recipe.get_or_insert(recipe) != recipe;
         row.is_unpinned |= note.action == CacheAction::Unpinned;
-        row.cached += u64::from(is_reused);
+        let is_restored = note.action == CacheAction::Restore;
+        row.cached += u64::from(is_reused || is_restored);
         let key = self.entry_key(id, &note.key);
+        if is_restored {
+            if let Some(key) = key
+                && let Some(entry) = self.remove_entry(&key)
+            {
+                self.put_entry(ctx.time, run, key, entry);
+            }
+            return LeaseEnd::Cached {
+                done: CompletionRow::new(done, &mut self.values),
+                is_reused: true,
+            };
+        }
         let Some(key) = key.filter(|_| is_reused || note.action == CacheAction::Store) else {
             return LeaseEnd::Settled(Settlement::Complete(done));
         };
@@ -302,7 +340,8 @@ impl QueueStateMachine {
             queue,
             key,
         };
-        let entry = self.cache.rows.get(&wanted).map(|entry| Completion {
+        let row = self.cache.rows.get(&wanted);
+        let entry = row.map(|entry| Completion {
             result: self.values.show(&entry.done.result),
             result_is_json: entry.done.result_is_json,
             outputs: entry.done.outputs.clone(),
@@ -330,14 +369,19 @@ impl QueueStateMachine {
             .take(RECIPES_COMPARED_MAX)
             .max_by_key(|(_, it)| it.used);
         let other_recipe = last.map(|(it, _)| Arc::clone(&it.key.recipe));
+        let (entry, evicted) = match row {
+            Some(row) if row.is_evicted => (None, entry),
+            _ => (entry, None),
+        };
         Answer::CacheEntry(Box::new(CacheLookup {
             entry,
             other_recipe,
+            evicted,
         }))
     }
 
-    /// Removes an entry if the cache of the pipeline of a final run exceeds its size. Returns whether it did.
-    pub(super) fn trim_cache(&mut self, id: RunId) -> bool {
+    /// Evicts an entry if the cache of the pipeline of a final run exceeds its size. Returns whether it did.
+    pub(super) fn trim_cache(&mut self, ctx: &Ctx<'_>, id: RunId) -> bool {
         let run = self.pipelines.run(id);
         let name = &run.pipeline.0;
         let is_over = || {
@@ -356,8 +400,18 @@ impl QueueStateMachine {
         };
         // A cancelled run waits until it expires, because the run that replaces it needs its entries.
         let is_due = run.is_cancelled == run.is_expired && is_over() == Some(true);
-        let key = is_due.then(|| self.cache.first_of(name)).flatten();
-        key.is_some_and(|key| self.remove_entry(&key).is_some())
+        // An evicted entry has no size, so the first one of a cache that is too large is not evicted.
+        let Some(key) = is_due.then(|| self.cache.first_of(name)).flatten() else {
+            return false;
+        };
+        let entry = self.remove_entry(&key);
+        let keeps_hashes = ctx.level >= limits::OUTAGE_LEVEL && key.queue.is_some();
+        if let Some(mut entry) = entry.filter(|_| keeps_hashes) {
+            entry.is_evicted = true;
+            entry.files.retain(is_upload);
+            assert!(self.link_entry(key, entry), "the old entry was removed");
+        }
+        true
     }
 
     pub(in crate::machine) fn evict_cache(&mut self, max: u64) -> Reply {

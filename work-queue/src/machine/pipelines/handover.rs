@@ -218,10 +218,20 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// The place at which an item stops.
+#[cfg(feature = "agent")]
+#[derive(Clone, Copy, Debug)]
+pub enum Stop {
+    /// It waits for a job of the stage with this index.
+    Job(usize),
+    /// It is a result of the stage with this index.
+    Result(usize),
+}
+
 #[cfg(feature = "agent")]
 impl PipelineSpec {
-    /// Returns each stage with jobs that an item reaches next, with its path and its content there. The item leaves `source`, or is
-    /// an input of the run. Without `routes`, it takes all of them.
+    /// Returns each place that an item reaches next, with its path and its content there. The item leaves `source`, or is an input
+    /// of the run. Without `routes`, it takes all of them.
     #[doc(hidden)]
     pub fn arrivals(
         &self,
@@ -229,7 +239,7 @@ impl PipelineSpec {
         path: Vec<u32>,
         item: Item,
         routes: Option<&[Arc<str>]>,
-    ) -> Vec<(usize, Vec<u32>, Item)> {
+    ) -> Vec<(Stop, Vec<u32>, Item)> {
         let original = item.clone();
         let transit = ItemInTransit::new(path, ItemRow::new(item, &mut Values::default()));
         let mut plan = Plan::new(self, None);
@@ -244,19 +254,19 @@ impl PipelineSpec {
         }
         // The stages without jobs change only the labels.
         let arrivals = plan.effects.into_iter().filter_map(move |(stage, effect)| {
-            let (path, labels) = match effect {
-                Effect::Job(path, (job, _)) => (path, job.labels),
-                Effect::Stored(Purpose::Round(_), path, row) => (path, row.labels),
+            let (stop, path, labels) = match effect {
+                Effect::Job(path, (job, _)) => (Stop::Job(stage), path, job.labels),
+                Effect::Stored(Purpose::Round(_), path, row) => {
+                    (Stop::Job(stage), path, row.labels)
+                }
+                Effect::Stored(_, path, row) => (Stop::Result(stage), path, row.labels),
                 _ => return None,
             };
-            Some((
-                stage,
-                path,
-                Item {
-                    labels,
-                    ..original.clone()
-                },
-            ))
+            let item = Item {
+                labels,
+                ..original.clone()
+            };
+            Some((stop, path, item))
         });
         arrivals.collect()
     }

@@ -17,3 +17,6 @@ pub(super) mod resume;
 mod run;
 mod run_view;
 mod stage;
+
+#[cfg(feature = "agent")]
+pub use handover::Stop;

@@ -10,7 +10,7 @@ use super::item::ItemRow;
 use super::join::InputJob;
 use crate::machine::state::rows::{Job, PAIR_MEMORY, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
-use crate::machine::types::{Counts, JobId, PipelineSpec, Reply, RunId, limits};
+use crate::machine::types::{Blob, Counts, JobId, PipelineSpec, Reply, RunId, blobs_bytes, limits};
 use quorate_core::error::Error;
 use quorate_core::table::Table;
 use quorate_core::types::{LogTime, Name};
@@ -84,6 +84,8 @@ pub(in crate::machine) struct RunRow {
     pub(in crate::machine) requested: Option<LogTime>,
     /// The parameters that it overrides.
     pub(in crate::machine) params: BTreeMap<String, String>,
+    /// See [`NewRun::absent_files`](crate::NewRun::absent_files). The run gives up this reference when it ends.
+    pub(in crate::machine) absent_files: Option<Blob>,
 }
 
 /// A stage in a run.
@@ -173,6 +175,7 @@ impl RunRow {
     pub(in crate::machine) fn memory(&self) -> u64 {
         let texts = self.key.iter().chain(&self.traceparent);
         let texts = texts.map(|text| text.len()).sum::<usize>();
+        let texts = texts + blobs_bytes(self.absent_files.as_slice());
         let params = self
             .params
             .iter()

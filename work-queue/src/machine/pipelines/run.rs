@@ -164,6 +164,7 @@ impl QueueStateMachine {
             revision: 0,
             requested: None,
             params: new.params,
+            absent_files: new.absent_files,
         };
         assert!(self.link_run(id, run), "a new run has a new ID: {id}");
         self.execute_plan(ctx, id, plan);
@@ -247,6 +248,7 @@ impl QueueStateMachine {
             self.pipelines.keys.insert((name.clone(), key), id);
         }
         self.memory += run.memory();
+        self.folders.count(&run.absent_files, true);
         let is_new = self.pipelines.runs.insert(id, run).is_none();
         if is_listed {
             self.pipelines.by_pipeline.insert((name, id));
@@ -378,6 +380,12 @@ impl QueueStateMachine {
 
     /// Makes a run final, and starts its retention. The key of a cancelled run can be used for a new one.
     pub(super) fn finish_run(&mut self, ctx: &Ctx<'_>, id: RunId, is_cancelled: bool) {
+        if self.pipelines.run(id).absent_files.is_some() {
+            self.memory -= self.pipelines.run(id).memory();
+            let list = self.run_mut(id).absent_files.take();
+            self.folders.count(&list, false);
+            self.memory += self.pipelines.run(id).memory();
+        }
         let run = self.run_mut(id);
         assert!(run.finished.is_none(), "a run ends once: {id}");
         (run.finished, run.is_cancelled, run.is_open) = (Some(ctx.time), is_cancelled, false);
@@ -475,7 +483,7 @@ impl QueueStateMachine {
         if let Some(key) = first.as_ref().filter(|key| key.purpose != Purpose::Result) {
             let item = self.remove_item(key);
             self.free_files(ctx, id, &item.inputs);
-        } else if !self.free_next_job(ctx, id) && !self.trim_cache(id) {
+        } else if !self.free_next_job(ctx, id) && !self.trim_cache(ctx, id) {
             let Some(result) = first.filter(|_| self.pipelines.run(id).is_expired) else {
                 return 0;
             };

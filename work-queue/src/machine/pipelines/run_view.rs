@@ -166,6 +166,7 @@ impl QueueStateMachine {
             requested: run.requested,
             fingerprint: self.values.is_active().then_some(run.fingerprint),
             params: run.params.clone(),
+            absent_files: run.absent_files.clone(),
         }
     }
 

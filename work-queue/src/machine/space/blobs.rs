@@ -266,7 +266,8 @@ impl Command {
     pub(in crate::machine) fn new_blobs(&self) -> impl Iterator<Item = &Blob> {
         let jobs = self.new_jobs().iter().flat_map(|job| &job.inputs);
         let items = self.new_items().iter().flat_map(|item| &item.inputs);
-        jobs.chain(items).chain(self.declared_files())
+        let others = self.declared_files().chain(self.absent_files());
+        jobs.chain(items).chain(others)
     }
 }
 

@@ -135,6 +135,7 @@ pub(in crate::machine) fn mark_lost(answer: &mut Answer, is_lost: &[bool]) -> Re
         // The job runs again, and replaces the entry.
         Answer::CacheEntry(found) => {
             found.entry = None;
+            found.evicted = None;
             None
         }
         _ => return Err(lost("the payload of an item")),

@@ -52,7 +52,7 @@ pub(in crate::machine) fn answer_fields(answer: &mut Answer, visit: &mut impl Fn
             payloads.map(Field::Bytes).for_each(visit);
         }
         Answer::CacheEntry(found) => {
-            if let Some(done) = &mut found.entry {
+            for done in found.entry.iter_mut().chain(&mut found.evicted) {
                 visit(Field::Bytes(&mut done.result));
                 let records = done.cache.iter_mut().map(|note| &mut note.items);
                 records.map(Field::Bytes).for_each(visit);

@@ -193,8 +193,25 @@ fn the_size_is_not_limited_during_a_run_or_before_a_cancelled_one_expires() {
     for (ms, rows) in [(0, 1), (limits::RUN_RETENTION_MS, 0)] {
         rig.pass(ms);
         rig.drain();
-        assert_eq!(rig.machine.cache.rows.len(), rows);
+        assert_eq!(usize::from(rig.cached(0).entry.is_some()), rows);
     }
+}
+
+#[test]
+fn a_run_keeps_its_list_of_absent_files_until_it_ends() {
+    let mut rig = Rig::new();
+    rig.put_pipeline(spec());
+    let new = NewRun {
+        absent_files: Some(file(9)),
+        ..NewRun::new(items("a"))
+    };
+    let (run, _) = rig.start(new).unwrap();
+    rig.machine = rig.restored(100);
+    assert_eq!(rig.run_view(run).absent_files, Some(file(9)));
+    assert!(rig.uses_file(9));
+    rig.complete_next(Store, 0);
+    assert!(!rig.uses_file(9));
+    assert_eq!(rig.restored(100).memory_bytes(), rig.machine.memory_bytes());
 }
 
 #[test]

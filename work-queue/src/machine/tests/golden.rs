@@ -730,6 +730,30 @@ fn the_additions_of_level_4_keep_their_encoding() {
     compare("golden_level_4.txt", out, rig);
 }
 
+#[test]
+fn an_evicted_entry_keeps_its_encoding() {
+    let (mut out, mut rig) = (String::new(), Rig::new());
+    rig.put_pipeline(PipelineSpec {
+        cache_max_bytes: Some(0),
+        ..cache::spec()
+    });
+    for (action, open) in [(CacheAction::Store, false), (CacheAction::Restore, true)] {
+        let new = NewRun {
+            open,
+            absent_files: Some(cache::file(9)),
+            ..NewRun::new(vec![cache::input(1)])
+        };
+        line(&mut out, "run", &new);
+        rig.start(new).unwrap();
+        let (lease, done) = (rig.lease_one(), cache::completion(action, 0, 2));
+        line(&mut out, "completion", &done);
+        rig.settle(lease.id, Settlement::Complete(done)).unwrap();
+        rig.drain();
+    }
+    line(&mut out, "answer", &rig.ask(cache::lookup(0)).unwrap());
+    compare("golden_level_4_cache.txt", out, rig);
+}
+
 /// Compares these lines and a snapshot of the rig with a fixture.
 fn compare(file: &str, mut out: String, mut rig: Rig) {
     let path = format!("{}/src/machine/tests/{file}", env!("CARGO_MANIFEST_DIR"));

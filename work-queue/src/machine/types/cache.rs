@@ -27,6 +27,9 @@ pub enum CacheAction {
     Reuse,
     /// Nothing, because the worker does not know the digest of its image.
     Unpinned,
+    /// The worker has derived the completion from the entry of the key, whose files are gone. It counts as a use of that entry.
+    /// Needs machine level 4.
+    Restore,
 }
 
 /// The part of a completion that concerns the cache.
@@ -56,4 +59,6 @@ pub struct CacheLookup {
     pub entry: Option<Completion>,
     /// Without an entry: the recipe with which the same item was last processed, which explains the miss.
     pub other_recipe: Option<Arc<str>>,
+    /// Without an entry: the completion of one that has given up its files, because the cache was full.
+    pub evicted: Option<Completion>,
 }

@@ -410,6 +410,14 @@ impl Command {
         spec.into_iter().flat_map(|spec| spec.stored_files())
     }
 
+    /// Returns the list of absent files of the run that the command starts.
+    pub(crate) fn absent_files(&self) -> Option<&Blob> {
+        match self {
+            Self::StartRun { run, .. } => run.absent_files.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Like [`Command::new_items`], but for modification.
     pub fn new_items_mut(&mut self) -> &mut [Item] {
         match self {

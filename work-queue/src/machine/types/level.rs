@@ -2,7 +2,7 @@
 //!
 //! Level 2 is the release 0.1.1, and level 3 is 0.1.2, so their lists never change.
 
-use super::{Command, Settlement, limits};
+use super::{CacheAction, Command, Settlement, limits};
 
 impl Command {
     /// Returns the machine level that the command needs, and the field or operation that needs it, unless that level is 1.
@@ -28,6 +28,15 @@ impl Command {
             Self::ShortenHistories { .. }
             | Self::EvictAged { .. }
             | Self::HoldDeadLetters { .. } => Some("freeing memory"),
+            Self::StartRun { run, .. } => run.absent_files.as_ref().map(|_| "absent_files"),
+            Self::Settle { settle, .. } => {
+                settle.iter().find_map(|settle| match &settle.settlement {
+                    Settlement::Complete(done) => (done.cache.as_ref()?.action
+                        == CacheAction::Restore)
+                        .then_some("restoring an evicted result"),
+                    _ => None,
+                })
+            }
             _ => None,
         }
     }

@@ -97,6 +97,9 @@ pub struct NewRun {
     pub from: Option<Name>,
     /// Whether a completed run with the same key gives it to a new run, instead of being returned. Needs machine level 3.
     pub again: bool,
+    /// The client's list of the files that the run does not need in the blob store. Workers read it. Needs machine level 4.
+    #[doc(hidden)]
+    pub absent_files: Option<Blob>,
 }
 
 impl NewRun {
@@ -219,6 +222,9 @@ pub struct RunView {
     pub fingerprint: Option<u64>,
     /// The parameters that it overrides.
     pub params: BTreeMap<String, String>,
+    /// See [`NewRun::absent_files`]. A final run has none.
+    #[doc(hidden)]
+    pub absent_files: Option<Blob>,
 }
 
 /// A stage in a run.

@@ -42,7 +42,7 @@ proptest! {
     ) {
         check_method::<_, pb::CleanPipelineRequest>(Command::CleanPipeline { pipeline: pipeline.clone() });
         check_method::<_, pb::GetCacheEntryRequest>(Query::CacheEntry { pipeline, queue, key: CacheKey { item, recipe } });
-        check_method::<_, pb::CacheLookup>(Answer::CacheEntry(Box::new(CacheLookup { entry, other_recipe })));
+        check_method::<_, pb::CacheLookup>(Answer::CacheEntry(Box::new(CacheLookup { evicted: entry.clone(), entry, other_recipe })));
     }
 
     #[test]
@@ -74,7 +74,7 @@ proptest! {
         let items = || vec![item.clone()];
         let new = NewRun {
             key: key.clone(), items: items(), open: flag, fingerprint: Some(a), key_window_ms: Some(b), traceparent: None,
-            params: params.clone(), from: Some(other.clone()), again: !flag,
+            params: params.clone(), from: Some(other.clone()), again: !flag, absent_files: item.inputs.first().cloned(),
         };
         check_method::<_, pb::PutPipelineRequest>(Command::PutPipeline { pipeline: name(), spec: spec.clone().into() });
         check_method::<_, pb::StartRunRequest>(Command::StartRun { pipeline: name(), run: new.into() });
@@ -88,6 +88,7 @@ proptest! {
 
         let view = PipelineView { name: name(), version: a, spec, created };
         check_method::<_, pb::ListPipelinesResponse>(Answer::Pipelines(vec![view], Some(name())));
+        let absent_files = item.inputs.last().cloned();
         let view = ItemView { stage: name(), path: vec![first, limit], item };
         check_method::<_, pb::ListItemsResponse>(Answer::Items(vec![view], from));
         let stages = vec![StageView {
@@ -97,6 +98,7 @@ proptest! {
         let view = RunView {
             id: run, pipeline: name(), version: a, key, state: RunState::Held, items: first, open: flag, stages, created,
             finished: None, eta_ms: Some(b), revision: c, requested: Some(created), fingerprint: Some(d), params,
+            absent_files,
         };
         check_method::<_, pb::ListRunsResponse>(Answer::Runs(vec![view], Some(run)));
     }

@@ -32,6 +32,7 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
     let action = prop_oneof![
         4 => Just(CacheAction::Store),
         4 => Just(CacheAction::Reuse),
+        2 => Just(CacheAction::Restore),
         1 => proptest::sample::select(vec![CacheAction::Bypass, CacheAction::Unpinned]),
     ];
     let step = prop_oneof![
@@ -55,6 +56,7 @@ struct Entry {
     key: Option<usize>,
     files: Vec<usize>,
     used: LogTime,
+    is_evicted: bool,
 }
 
 struct World {
@@ -75,12 +77,22 @@ impl World {
             self.entries.remove(0);
         }
         let used = self.rig.now;
-        self.entries.push(Entry { key, files, used });
+        self.entries.push(Entry {
+            key,
+            files,
+            used,
+            is_evicted: false,
+        });
     }
 
     /// Returns the first file of the entry with a key.
-    fn find(&self, key: usize) -> Option<usize> {
-        Some(self.entries.iter().find(|it| it.key == Some(key))?.files[0])
+    fn find(&self, key: usize, is_evicted: bool) -> Option<usize> {
+        let entry = self.entries.iter().find(|it| it.key == Some(key))?;
+        (entry.is_evicted == is_evicted).then(|| entry.files[0])
+    }
+
+    fn whole_entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| !entry.is_evicted)
     }
 
     fn pass(&mut self, ms: u64) {
@@ -116,7 +128,11 @@ impl World {
         let other = Settlement::Complete(completion(CacheAction::Store, key, 0));
         assert_eq!(code(self.rig.settle(lease.id, other)), Code::AlreadySettled);
 
-        let first = if is_reuse { self.find(key) } else { Some(new) };
+        let first = if is_reuse {
+            self.find(key, false)
+        } else {
+            Some(new)
+        };
         let Some(first) = first else {
             assert_eq!(self.rig.view(lease.job).state, State::Ready);
             return;
@@ -127,14 +143,31 @@ impl World {
             completion(CacheAction::Store, key, first),
         );
         assert_eq!((result.payload, result.inputs), (done.result, done.outputs));
-        assert_eq!(self.rig.run_view(run).stages[0].cached, u64::from(is_reuse));
+        let is_restored = action == CacheAction::Restore;
+        assert_eq!(
+            self.rig.run_view(run).stages[0].cached,
+            u64::from(is_reuse || is_restored)
+        );
+        if is_restored && let Some(index) = self.entries.iter().position(|it| it.key == Some(key)) {
+            let entry = self.entries.remove(index);
+            let used = self.rig.now;
+            self.entries.push(Entry { used, ..entry });
+        }
         self.retained.extend([input, first, first + 1]);
         if matches!(action, CacheAction::Store | CacheAction::Reuse) {
             self.put(Some(key), Vec::from_iter(first..first + 3));
         }
-        while self.entries.iter().map(|it| it.files.len()).sum::<usize>() > FILES_MAX {
-            let input = self.entries.iter().position(|it| it.key.is_none());
-            self.entries.remove(input.unwrap_or(0));
+        while self.whole_entries().map(|it| it.files.len()).sum::<usize>() > FILES_MAX {
+            match self.entries.iter().position(|it| it.key.is_none()) {
+                Some(input) => drop(self.entries.remove(input)),
+                None => {
+                    self.entries
+                        .iter_mut()
+                        .find(|it| !it.is_evicted)
+                        .unwrap()
+                        .is_evicted = true
+                }
+            }
         }
     }
 
@@ -185,17 +218,20 @@ impl World {
     fn compare(&self) {
         assert_eq!(self.rig.machine.cache.rows.len(), self.entries.len());
         for number in 0..KEYS {
-            let entry = self
-                .find(number)
-                .map(|it| completion(CacheAction::Store, number, it));
+            let [entry, evicted] = [false, true].map(|is_evicted| {
+                let first = self.find(number, is_evicted);
+                first.map(|first| completion(CacheAction::Store, number, first))
+            });
+            let is_miss = entry.is_none() && evicted.is_none();
             let mut keys = self.entries.iter().filter_map(|it| it.key.map(key));
-            let other = keys.rfind(|it| entry.is_none() && it.item == key(number).item);
+            let other = keys.rfind(|it| is_miss && it.item == key(number).item);
             let other_recipe = other.map(|it| it.recipe);
             assert_eq!(
                 self.rig.cached(number),
                 CacheLookup {
                     entry,
-                    other_recipe
+                    other_recipe,
+                    evicted
                 }
             );
         }
@@ -203,7 +239,9 @@ impl World {
             let is_used = file == 0
                 || self.running.is_some_and(|it| it.1 == file)
                 || self.retained.contains(&file)
-                || self.entries.iter().any(|it| it.files.contains(&file));
+                || self.whole_entries().any(|it| it.files.contains(&file))
+                // An evicted entry keeps its record.
+                || self.entries.iter().any(|it| it.files.get(2) == Some(&file));
             assert_eq!(self.rig.uses_file(file), is_used, "file {file}");
         }
     }
