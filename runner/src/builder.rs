@@ -148,18 +148,32 @@ impl RunBuilder {
             None => None,
         };
         let validated = until_stopped(&stop, self.validate(events.clone())).await?;
-        let started = until_stopped(&stop, validated.start(&runner)).await?;
+        let mut started = until_stopped(&stop, validated.start(&runner)).await?;
         let _unless_dropped = chosen.send(started.run.id());
 
-        let summary = follow(&runner, &started, &events, &stop).await?;
-        let Some(second) = until_stopped(&stop, started.check_again()).await? else {
-            return Ok(summary);
-        };
-        // The second run takes the results of the first from the cache, but their commands have run for this call.
-        let mut checked = follow(&runner, &second, &events, &stop).await?;
-        checked.executed += summary.executed;
-        checked.cached = checked.cached.saturating_sub(summary.executed);
-        Ok(checked)
+        let mut executed = 0;
+        loop {
+            let ending = follow(&runner, &started, &events, &stop).await?;
+            let next = until_stopped(&stop, started.successor(&ending)).await?;
+            let view = started.run.view().await?;
+            let completed: u64 = view.stages.iter().map(|stage| stage.counts.completed).sum();
+            executed +=
+                completed.saturating_sub(view.stages.iter().map(|stage| stage.cached).sum());
+            if let Some(next) = next {
+                started = next;
+                continue;
+            }
+            let Ending::Completed(files) = ending else {
+                unreachable!("a replaced run has a successor, and the other endings are errors");
+            };
+            // A later run takes the results of an earlier one from the cache, but their commands have run for this call.
+            return Ok(Summary {
+                executed,
+                cached: completed.saturating_sub(executed),
+                files: files.into_iter().map(|file| file.path).collect(),
+                view,
+            });
+        }
     }
 
     async fn validate(self, events: Events) -> Result<ValidatedRun> {
@@ -240,12 +254,13 @@ impl Run {
     }
 }
 
+/// Waits until a run is completed or replaced.
 async fn follow(
     runner: &Runner,
     started: &StartedRun<'_>,
     events: &Events,
     stop: &CancellationToken,
-) -> Result<Summary> {
+) -> Result<Ending<Error>> {
     let watching = watch(runner, &started.run, events);
     let ended = started.follow(watching, stop).await;
     if let Some(host) = &runner.host
@@ -254,25 +269,16 @@ async fn follow(
     {
         events.warn(format_args!("cannot delete the unused files: {error}"));
     }
-    let files = match ended? {
-        Ending::Completed(files) => files,
-        Ending::Interrupted => return Err(QueueError::stopped().into()),
+    match ended? {
+        Ending::Interrupted => Err(QueueError::stopped().into()),
         Ending::Held { error, delivery } => {
             if let Some(problem) = delivery {
                 events.warn(format_args!("cannot write the results so far: {problem}"));
             }
-            return Err(error);
+            Err(error)
         }
-    };
-    let view = started.run.view().await?;
-    let completed: u64 = view.stages.iter().map(|stage| stage.counts.completed).sum();
-    let cached = view.stages.iter().map(|stage| stage.cached).sum();
-    Ok(Summary {
-        executed: completed.saturating_sub(cached),
-        cached,
-        files: files.into_iter().map(|file| file.path).collect(),
-        view,
-    })
+        ending => Ok(ending),
+    }
 }
 
 async fn until_stopped<T>(

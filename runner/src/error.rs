@@ -57,7 +57,7 @@ impl Error {
         self.is_of_request.then_some(&self.details)
     }
 
-    fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
+    pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
         let details = QueueError::invalid(message.to_string());
         Self {
             kind,

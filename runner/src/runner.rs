@@ -1,6 +1,7 @@
 //! The place in which runs execute: a local host or a cluster, with its blob store.
 
 use crate::error::Result;
+use crate::hashes::LocalFiles;
 use crate::local::LocalHost;
 use async_trait::async_trait;
 use quorate_core::error::Hint;
@@ -70,6 +71,12 @@ impl Runner {
 
     pub(crate) fn local_dir(&self) -> Option<&Path> {
         self.host.as_ref().map(LocalHost::dir)
+    }
+
+    /// Returns the stand-ins of the local state. For a cluster, it returns new ones.
+    pub(crate) fn local_files(&self) -> Arc<LocalFiles> {
+        let of_host = self.host.as_ref().map(|host| Arc::clone(&host.files));
+        of_host.unwrap_or_else(|| LocalFiles::new(None))
     }
 
     /// Returns the blob store if this client can open it. A run without input files does not depend on that.

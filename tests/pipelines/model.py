@@ -19,6 +19,7 @@ KEPT = 3
 POINTS = ("split", "emitted", "keep", "encode", "encoded", "assemble", "index")
 
 PIPELINE = r"""edition = 2
+cache_max_bytes = {cache_max_bytes}
 
 [[stages]]
 name = "split"
@@ -75,9 +76,10 @@ class Model:
     films: dict[str, list[str]]
     settings: dict[str, int] = field(default_factory=lambda: dict.fromkeys(SETTINGS, 0))
 
-    def files(self, base: Path) -> dict[str, str]:
+    def files(self, base: Path, cache_max_bytes: int) -> dict[str, str]:
+        points = {point: point_command(base, point) for point in POINTS}
         return {
-            FILE: PIPELINE.format(at={point: point_command(base, point) for point in POINTS}, **self.settings),
+            FILE: PIPELINE.format(at=points, cache_max_bytes=cache_max_bytes, **self.settings),
             "encode.sh": SCRIPT.format(**self.settings),
             "logo.png": f"{self.settings['logo']}\n",
             **{f"in/{name}.mkv": "\n".join([*lines, ""]) for name, lines in self.films.items()},
@@ -87,7 +89,7 @@ class Model:
         return [f"PRESET={self.settings['env']}"]
 
     def options(self) -> list[str]:
-        options = ["--prune", f"--label=tag=label-{self.settings['label']}"]
+        options = ["--force-prune", f"--label=tag=label-{self.settings['label']}"]
         if crf := self.settings["param"]:
             options.append(f"--param=crf={crf}")
         if template := self.settings["template"]:

@@ -13,6 +13,7 @@ from copy import deepcopy
 from pathlib import Path
 from random import Random
 
+from blob_stores import files_below
 from inotify import CREATE, Watch
 from model import KEPT, POINTS, SETTINGS, VERSIONS, Model
 from projects import MODES, ClusterProject, Project, open_project
@@ -24,6 +25,8 @@ OTHER_FILMS = ("a", "c", "x/a", "x/b", "x/y/d e")
 EDITS = (*SETTINGS, "content", "add", "remove", "rename")
 # The exit code if another process uses the local state.
 BUSY = 75
+# The cache has room for nothing, for some of the results, or for all of them.
+CACHE_SIZES = (0, 10_000, 1 << 30)
 
 
 class Sequence:
@@ -32,6 +35,7 @@ class Sequence:
         self.model = Model({MAIN_FILM: [f"{KEPT} 000000", "1 000000"], "x/a": ["0 000000", "2 000000"]})
         self.earlier: list[Model] = []
         self.decks: dict[tuple[str, ...], list[str]] = {}
+        self.cache_max_bytes = CACHE_SIZES[seed % len(CACHE_SIZES)]
 
     def draw(self, *choices: str) -> str:
         """Returns each choice once before any is repeated, so that a short sequence has many different ones."""
@@ -40,7 +44,7 @@ class Sequence:
         return self.decks[choices].pop()
 
     def save(self, project: Project) -> None:
-        project.write(self.model.files(project.base))
+        project.write(self.model.files(project.base, self.cache_max_bytes))
         project.variables = self.model.variables()
 
     def edit(self, kind: str | None = None) -> None:
@@ -88,8 +92,15 @@ class Sequence:
             if random.random() < share:
                 store.delete(name)
 
+    def delete_results(self) -> None:
+        out, random = self.project.dir / "out", Random(self.random.random())
+        self.note("  delete some results")
+        for name in sorted(set(files_below(out)) - set(self.project.hidden_results())):
+            if random.random() < 0.3:
+                (out / name).unlink()
+
     def change_between_runs(self) -> None:
-        match self.draw("edit", "edit", "edit", "edit", "undo", "clean", "delete blobs", "rename"):
+        match self.draw(*["edit"] * 4, "undo", "clean", "delete blobs", "delete results", "resize", "rename"):
             case "edit":
                 self.edit()
             case "undo":
@@ -99,6 +110,12 @@ class Sequence:
                 self.project.pipeline("clean", "films")
             case "delete blobs":
                 self.delete_blobs()
+            case "delete results":
+                self.delete_results()
+            case "resize":
+                self.cache_max_bytes = self.random.choice(CACHE_SIZES)
+                self.note(f"  set cache_max_bytes to {self.cache_max_bytes}")
+                self.save(self.project)
             case "rename":
                 self.note("  rename the project")
                 self.project.rename()
@@ -198,7 +215,8 @@ class Sequence:
         project = self.project
         self.save(project)
         assert set(project.logged(self.check_run(project))) == set(POINTS), "the log misses commands"
-        assert project.store().names(), "the test does not find the blobs"
+        is_emptied = self.cache_max_bytes < CACHE_SIZES[-1]
+        assert project.store().names() or is_emptied, "the test does not find the blobs"
         record = project.hidden_results()
         for step in range(1, steps + 1):
             self.note(f"step {step}")

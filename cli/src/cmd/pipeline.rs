@@ -316,8 +316,9 @@ impl Pipeline {
                 options.watch(&to.queue, (&run, &view), mode, output).await
             }),
             Command::Results { run, results } => block_on(async {
+                let definition = Definition::of(&run.args.pipeline)?;
                 let (to, run) = run.open().await?;
-                results.run(&to, &run, output).await
+                results.run(&to, &definition, &run, output).await
             }),
             Command::Retry { run, resume } => block_on(async {
                 let definition = Definition::of(&run.args.pipeline)?;

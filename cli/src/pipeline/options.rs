@@ -7,7 +7,7 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_runner::choice::ResumeOptions;
 use quorate_runner::inputs::Items;
 use quorate_runner::local::SLOTS_MAX;
-use quorate_runner::results::Destination;
+use quorate_runner::results::{Destination, Prune};
 use quorate_runner::run::WorkerOptions;
 use quorate_work_queue::Name;
 use std::ffi::OsString;
@@ -60,17 +60,25 @@ pub(crate) struct CopyOptions {
     /// Omit the index, and put each result into the directory of its input, below the common directory of all inputs; edition 2 always does
     #[arg(long, requires = "to")]
     keep_paths: bool,
-    /// In edition 2: also remove the results of other inputs that no longer exist
+    /// In edition 2: remove all old results, such as those of deleted inputs and of other parameters
     #[arg(long, requires = "to")]
     prune: bool,
+    /// Like --prune, even if so many inputs are gone that a disk seems to be missing
+    #[arg(long, requires = "to")]
+    force_prune: bool,
 }
 
 impl CopyOptions {
     pub(super) fn destination(&self) -> Option<Destination> {
+        let prune = match (self.force_prune, self.prune) {
+            (true, _) => Prune::Forced,
+            (_, true) => Prune::Checked,
+            _ => Prune::No,
+        };
         Some(Destination {
             dir: self.to.clone()?,
             keeps_paths: self.keep_paths,
-            prunes: self.prune,
+            prune,
         })
     }
 }

@@ -7,6 +7,7 @@ use crate::output::{Output, write_out};
 use crate::view::List;
 use clap::Args;
 use futures::TryStreamExt as _;
+use quorate_runner::definition::Definition;
 use quorate_runner::results::WrittenFile;
 use quorate_work_queue::{ItemView, Run, RunState};
 use serde_json::json;
@@ -24,12 +25,18 @@ pub(crate) struct Results {
 
 impl Results {
     /// Prints or copies the results so far, and then fails unless the run was completed.
-    pub(crate) async fn run(&self, to: &Connection, run: &Run, output: Output) -> Outcome {
+    pub(crate) async fn run(
+        &self,
+        to: &Connection,
+        definition: &Definition,
+        run: &Run,
+        output: Output,
+    ) -> Outcome {
         let state = run.view().await?.state;
         let items = || run.results().try_collect::<Vec<ItemView>>();
         if let Some(destination) = self.copy.destination() {
             let files = destination
-                .deliver(&to.runner(), run, None, &output.events())
+                .deliver(&to.runner(), definition, run, &output.events())
                 .await?;
             let document = |file: &WrittenFile| json!({"path": file.path.to_string_lossy(), "index": file.index});
             let files: Vec<_> = files.iter().map(document).collect();

@@ -11,6 +11,7 @@ use crate::{local, parse};
 use clap::{ArgGroup, Args};
 use quorate_runner::definition::Definition;
 use quorate_runner::inputs::{self, Source};
+use quorate_runner::results::Prune;
 use quorate_runner::run::{Ending, LocalWorkers, RunRequest, StartedRun, ValidatedRun};
 use quorate_work_queue::{CancellationToken, PipelineSpec};
 use std::path::Path;
@@ -45,7 +46,7 @@ pub(crate) struct Start {
     /// Override a parameter, in each stage that declares it; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse::label)]
     param: Vec<(Arc<str>, Arc<str>)>,
-    /// Show how many jobs of each stage would run, and why; starts and stores nothing
+    /// Show how many jobs of each stage would run and why, and what --to would remove; starts and stores nothing
     #[arg(long, conflicts_with_all = ["key", "resume"])]
     dry_run: bool,
     #[command(flatten)]
@@ -70,16 +71,18 @@ impl Start {
         let to = target.connect_or_create().await?;
         release::compare(&self.pipeline, &request.hashed_definition().await?, output).await?;
         let runner = to.runner();
-        let started = request.start(&runner).await?;
+        let mut started = request.start(&runner).await?;
         if !self.watch && !target.local && self.copy.destination().is_none() {
             started.feed().await?;
             return output.print(&started.run.view().await?);
         }
-        self.follow(&started, &to, output).await?;
-        if let Some(second) = started.check_again().await? {
-            self.follow(&second, &to, output).await?;
+        loop {
+            let ending = self.follow(&started, &to, output).await?;
+            match started.successor(&ending).await? {
+                Some(next) => started = next,
+                None => return Ok(()),
+            }
         }
-        Ok(())
     }
 
     async fn validate(&self, target: &Target, output: Output) -> Outcome<ValidatedRun> {
@@ -134,16 +137,26 @@ impl Start {
         }
         let definition = request.hashed_definition().await?;
         release::compare(&self.pipeline, &definition, output).await?;
-        let (items, stages) = request.forecast(runner.as_ref()).await?;
+        let dry = request.forecast(runner.as_ref()).await?;
         output.print(&Report {
             pipeline: definition.name,
-            items,
-            stages,
+            items: dry.items,
+            stages: dry.stages,
+            removals: dry.removals,
+            prunes: self
+                .copy
+                .destination()
+                .is_some_and(|to| to.prune != Prune::No),
         })
     }
 
-    /// Shows a run until its results are delivered.
-    async fn follow(&self, started: &StartedRun<'_>, to: &Connection, output: Output) -> Outcome {
+    /// Shows a run until its results are delivered, or until it is replaced.
+    async fn follow(
+        &self,
+        started: &StartedRun<'_>,
+        to: &Connection,
+        output: Output,
+    ) -> Outcome<Ending<Failure>> {
         let mut mode = Mode::Cluster("the same command continues it");
         let mut stop = CancellationToken::new();
         if to.host.is_some() {
@@ -169,7 +182,7 @@ impl Start {
             output.warn(format_args!("cannot delete the unused files: {error}"));
         }
         match ended? {
-            Ending::Completed(_) => Ok(()),
+            ending @ (Ending::Completed(_) | Ending::Replaced) => Ok(ending),
             Ending::Interrupted => Err(mode.interrupted(&started.first)),
             Ending::Held {
                 error,

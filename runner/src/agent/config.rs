@@ -1,7 +1,10 @@
 //! The configuration of an agent.
 
 use super::{DisplayMode, Helper, OutputObserver, User};
+use crate::hashes::LocalFiles;
+use quorate_work_queue::internal::StandIns;
 use quorate_work_queue::service::ClusterInfo;
+use quorate_work_queue::{BlobError, Blobs};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,8 +53,10 @@ pub struct Config {
     pub env: Vec<(OsString, OsString)>,
     /// The user as whom commands run, instead of the user of this process.
     pub user: Option<User>,
-    /// URL of the blob store, as for [`Blobs::open`](quorate_work_queue::Blobs::open). Without one, jobs can have neither inputs nor outputs.
+    /// URL of the blob store, as for [`Blobs::open`]. Without one, jobs can have neither inputs nor outputs.
     pub blobs: Option<String>,
+    /// The files that stand in for those that the store of a local run lacks.
+    pub local_files: Option<Arc<LocalFiles>>,
     /// Whether the command of a join job finds the children's files in `WORK_INPUT_DIR`, as `INDEX-NAME`.
     pub fetch_children: bool,
     /// How the standard output of commands is used.
@@ -91,6 +96,7 @@ impl Config {
             env: Vec::new(),
             user: None,
             blobs: None,
+            local_files: None,
             fetch_children: true,
             stdout: None,
             output: None,
@@ -101,6 +107,17 @@ impl Config {
             helper: None,
             status: watch::Sender::default(),
         }
+    }
+
+    pub(super) fn open_blobs(&self) -> Result<Option<Blobs>, BlobError> {
+        let Some(url) = &self.blobs else {
+            return Ok(None);
+        };
+        let stand_ins = self
+            .local_files
+            .clone()
+            .map(|files| files as Arc<dyn StandIns>);
+        Ok(Some(Blobs::open(url)?.with_stand_ins(stand_ins)))
     }
 }
 

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use quorate_core::error::Error;
 use quorate_work_queue::internal::{is_value, is_value_or_command_result};
 use quorate_work_queue::machine::{Failure, Lease, Settlement};
-use quorate_work_queue::{BlobError, Blobs, Context, Handler, Queue};
+use quorate_work_queue::{BlobError, Context, Handler, Queue};
 use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -49,7 +49,7 @@ impl JobHandler {
         };
         let blobs = match &runner {
             Runner::Command(setup) => setup.blobs.clone(),
-            Runner::Http(_) => config.blobs.as_deref().map(Blobs::open).transpose()?,
+            Runner::Http(_) => config.open_blobs()?,
         };
         if let Some(blobs) = &blobs {
             match shutdown.run_until_cancelled(blobs.check()).await {
@@ -127,7 +127,9 @@ impl JobHandler {
             .execute(lease, Some(job.as_ref()), entry, context)
             .await?;
         if let Settlement::Complete(done) = &mut settlement {
-            let note = transfer(blobs, context, Box::pin(job.note(&self.queue, lease))).await;
+            let noting = Box::pin(job.note(&self.queue, lease, &done.outputs));
+            let note = transfer(blobs, context, noting).await;
+            self.cache.count_stored(&done.outputs, &note);
             done.cache = Some(Box::new(note));
         }
         Ok(settlement)

@@ -67,12 +67,14 @@ mod streams;
 mod user;
 mod workdir;
 
+pub(crate) use cache::absent::AbsentFiles;
+pub use cache::changes::KnownRecipes;
 pub use checkpoint::restore_checkpoint;
 pub use config::{Config, JobExecutor, StdoutUse};
 pub use display::DisplayMode;
 pub use error::StartError;
 pub use files::{is_flattened, output_names, output_paths};
-pub use forecast::{Forecast, StageForecast};
+pub use forecast::{Forecast, Outlook, ResultItem, StageForecast};
 pub(crate) use helper::check_supervisor;
 pub use helper::init;
 #[doc(hidden)]

@@ -57,7 +57,7 @@ impl Setup {
             supervisors: Pool::new(helper.clone(), isolation(config)),
             helper,
             dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
-            blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
+            blobs: config.open_blobs()?,
             renames: Renames::default(),
             declared: DeclaredFiles::default(),
             flattened: Once::new(),

@@ -1,6 +1,8 @@
 //! Finds out whether files of an unfinished run were deleted from the blob store. No retry could complete such a run.
 
+use crate::agent::AbsentFiles;
 use crate::error::Error;
+use crate::hashes::is_unstored;
 use futures::{Stream, StreamExt as _, stream};
 use quorate_work_queue::{
     Blob, BlobError, Blobs, Error as QueueError, ItemView, JobFilter, JobView, Queue, Run, RunView,
@@ -18,15 +20,29 @@ const CHECKS_MAX: usize = 32;
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Whether a result, or the input of a job that is not completed, is known to be missing. What cannot be read counts as present.
+/// The workers read the first store, and the client reads the results from the second.
 pub(crate) async fn has_lost_files(
     queue: &Queue,
-    store: &Blobs,
+    (store, own_store): (&Blobs, &Blobs),
     run: &Run,
     view: &RunView,
 ) -> bool {
-    let mut files = files_of(run.results()).await;
-    files.extend(inputs_of(queue, &open_jobs(queue, view).await).await);
-    lacks_any(store, &files).await
+    let jobs = open_jobs(queue, view).await;
+    let (tried, untried): (Vec<_>, Vec<_>) =
+        jobs.into_iter().partition(|job| !job.attempts.is_empty());
+    let mut files = inputs_of(queue, &untried).await;
+    if let Some(list) = &view.absent_files {
+        // A job that is cached does not need these files.
+        let absent = AbsentFiles::load(store, list)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        files = store.expand(&files).await.unwrap_or(files);
+        files.retain(|file| !is_unstored(file) && !absent.hashes.contains(&file.sha256));
+    }
+    files.extend(inputs_of(queue, &tried).await);
+    lacks_any(store, &files).await || lacks_any(own_store, &files_of(run.results()).await).await
 }
 
 /// Waits until a worker has returned a job whose input is missing. Workers would keep returning it for hours, because another one
@@ -106,7 +122,7 @@ async fn inputs_of(queue: &Queue, jobs: &[JobView]) -> Vec<Blob> {
     files
 }
 
-async fn lacks_any(store: &Blobs, files: &[Blob]) -> bool {
+pub(super) async fn lacks_any(store: &Blobs, files: &[Blob]) -> bool {
     let files = match store.expand(files).await {
         Ok(files) => files,
         Err(error) => return matches!(error, BlobError::Missing { .. }),

@@ -7,6 +7,7 @@ mod decide;
 pub(crate) mod key;
 pub(crate) mod known;
 mod lost;
+mod repeated;
 pub(crate) mod resume;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -16,13 +17,14 @@ pub use known::is_stuck;
 pub(crate) use lost::{files_of, until_lost};
 pub use resume::{ResumeOptions, retry};
 
+use crate::agent::Outlook;
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::event::Events;
 use decide::{Choice, Inspection, Step};
 use known::KnownRun;
 use quorate_work_queue::{
-    Blobs, Code, Error as QueueError, NewRun, PipelineSpec, PipelineView, Queue, Run, RunId,
+    Blob, Blobs, Code, Error as QueueError, NewRun, PipelineSpec, PipelineView, Queue, Run, RunId,
     RunView,
 };
 use std::collections::BTreeMap;
@@ -38,15 +40,48 @@ pub(crate) struct Chooser<'a> {
     pub(crate) events: &'a Events,
 }
 
+/// What the run for a request of edition 2 must have.
+pub(crate) struct RunCriteria<'a> {
+    pub(crate) key: Key<'a>,
+    /// The hash of the items and the parameters.
+    pub(crate) fingerprint: u64,
+    pub(crate) params: &'a BTreeMap<String, String>,
+    /// See [`NewRun::absent_files`].
+    pub(crate) absent_files: Option<Blob>,
+    /// The store as the workers see it, and as the client does. They differ in their stand-ins.
+    pub(crate) store: Option<&'a Blobs>,
+    pub(crate) own_store: Option<&'a Blobs>,
+}
+
 impl Chooser<'_> {
-    /// Returns the run of edition 2 for the input with this fingerprint, and cancels the runs that it replaces.
-    pub(crate) async fn choose(
+    /// Returns the completed local run that has this key and meets the outlook, if there is one.
+    pub(crate) async fn repeated(
         &self,
-        key: Key<'_>,
-        fingerprint: u64,
-        params: &BTreeMap<String, String>,
-        store: Option<&Blobs>,
-    ) -> Result<Run> {
+        key: &str,
+        outlook: &Outlook,
+        store: &Blobs,
+    ) -> Result<Option<Run>> {
+        let views = self.runs().await?;
+        let is_same = |view: &&RunView| {
+            view.key.as_deref() == Some(key) && view.version == self.stored.version
+        };
+        let Some(view) = views.iter().rfind(is_same) else {
+            return Ok(None);
+        };
+        // The usual choice cancels unfinished runs, or inherits their `--from`.
+        let is_alone = views.iter().all(|view| view.state.is_final());
+        let run = (&self.open(view.id)?, view);
+        if !is_alone || !repeated::is_repeated(run, outlook, &self.stored.spec, store).await {
+            return Ok(None);
+        }
+        let mut new = open_run(key, view.fingerprint.unwrap_or_default(), false);
+        new.params.clone_from(&view.params);
+        self.start(new).await.map(Some)
+    }
+
+    /// Returns the run of edition 2 for a request, and cancels the runs that it replaces.
+    pub(crate) async fn choose(&self, criteria: &RunCriteria<'_>) -> Result<Run> {
+        let fingerprint = criteria.fingerprint;
         let views = self.runs().await?;
         let runs: Vec<KnownRun> = views.iter().map(KnownRun::of).collect();
         let choice = Choice {
@@ -54,13 +89,13 @@ impl Chooser<'_> {
             spec: &self.stored.spec,
             version: self.stored.version,
             runs: &runs,
-            key,
+            key: criteria.key,
             fingerprint,
             options: self.options,
             is_local: self.is_local,
         };
         let inspection = match choice.candidate() {
-            Some(run) => Some(self.inspect(view_of(&views, run.id), store).await?),
+            Some(run) => Some(self.inspect(view_of(&views, run.id), criteria).await?),
             None => None,
         };
 
@@ -82,7 +117,8 @@ impl Chooser<'_> {
                 }
                 Step::Start { key, from, again } => {
                     let mut new = open_run(&key, fingerprint, again);
-                    new.params = params.clone();
+                    new.params = criteria.params.clone();
+                    new.absent_files.clone_from(&criteria.absent_files);
                     new.from = from;
                     chosen = Some(self.start(new).await?);
                 }
@@ -109,11 +145,11 @@ impl Chooser<'_> {
         Ok(self.queue.open_run(self.stored.name.as_str(), run)?)
     }
 
-    async fn inspect(&self, view: &RunView, store: Option<&Blobs>) -> Result<Inspection> {
+    async fn inspect(&self, view: &RunView, criteria: &RunCriteria<'_>) -> Result<Inspection> {
         let spec = self.spec_of(view).await?;
-        let has_lost_files = match store {
-            Some(store) => {
-                lost::has_lost_files(self.queue, store, &self.open(view.id)?, view).await
+        let has_lost_files = match criteria.store.zip(criteria.own_store) {
+            Some(stores) => {
+                lost::has_lost_files(self.queue, stores, &self.open(view.id)?, view).await
             }
             None => false,
         };

@@ -25,6 +25,8 @@ pub struct Definition {
     pub spec: Option<PipelineSpec>,
     /// The directory of the file, or the current one.
     pub dir: PathBuf,
+    /// The file, if the pipeline has its name. Other files can have that name too.
+    pub naming_file: Option<PathBuf>,
 }
 
 impl Definition {
@@ -44,6 +46,7 @@ impl Definition {
             name,
             spec: None,
             dir: PathBuf::new(),
+            naming_file: None,
         })
     }
 
@@ -53,7 +56,9 @@ impl Definition {
     }
 
     pub(crate) fn of_file(path: &Path, name: Name, spec: PipelineSpec) -> Self {
+        let has_name_of_file = path.file_stem().is_some_and(|stem| stem == name.as_str());
         Self {
+            naming_file: has_name_of_file.then(|| path.to_owned()),
             name,
             spec: Some(spec),
             dir: path.parent().unwrap_or(path).to_owned(),

@@ -1,12 +1,13 @@
 //! Copies the results of edition 1 to a directory. All names are checked before the first file is written, and no file is replaced.
 
+use crate::agent::ResultItem;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::inputs::paths::common_dir;
 use crate::results::download::{self, Content, payload_name, payload_of};
 use crate::results::{Destination, RunResults, WrittenFile, warnings};
 use quorate_core::text::count;
-use quorate_work_queue::{Item, ItemView};
+use quorate_work_queue::Item;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
@@ -55,7 +56,7 @@ fn plan(run: &RunResults, keeps_paths: bool) -> Result<Vec<Planned<'_>>> {
             .filter_map(|result| result.item.label(Item::INPUT)),
     );
     let mut planned = Vec::new();
-    for (index, (ItemView { item, .. }, files)) in (0..).zip(run.items.iter().zip(&run.files)) {
+    for (index, (ResultItem { item, .. }, files)) in (0..).zip(run.items.iter().zip(&run.files)) {
         let suffix = payload_name(item);
         let mut dir = Path::new("");
         let named = if keeps_paths {

@@ -1,5 +1,6 @@
 //! Remembers the hashes of local files, and their copies in the blob store, so that only changed files are read and uploaded.
 
+use super::KnownFile;
 use super::cache_file::{self, Entries, Entry};
 use super::stamp::{Stamp, sha256};
 use crate::error::{Error, Result};
@@ -36,11 +37,16 @@ impl HashCache {
     /// Loads the cache of a local state with this absolute path, or else that of the current directory for runs on clusters.
     pub(crate) fn load(local_dir: Option<&Path>) -> Self {
         if let Some(dir) = local_dir {
-            let project = dir.parent().unwrap_or(dir);
-            return Self::at(Some(dir.join("hashes")), project.to_owned());
+            return Self::in_state(dir, "hashes");
         }
         let current = std::env::current_dir().unwrap_or_default();
         Self::at(cache_file::in_user_cache(&current), PathBuf::new())
+    }
+
+    /// Loads the file with this name in a local state.
+    pub(super) fn in_state(dir: &Path, name: &str) -> Self {
+        let project = dir.parent().unwrap_or(dir);
+        Self::at(Some(dir.join(name)), project.to_owned())
     }
 
     fn at(file: Option<PathBuf>, base: PathBuf) -> Self {
@@ -127,6 +133,25 @@ impl HashCache {
         }
     }
 
+    /// Returns all files that have a hash.
+    pub(crate) fn files(&self) -> Vec<KnownFile> {
+        let entries = lock(&self.entries);
+        let files = entries.iter().map(|(name, entry)| KnownFile {
+            path: self.base.join(name),
+            stamp: entry.stamp,
+            sha256: Arc::clone(&entry.sha256),
+        });
+        files.collect()
+    }
+
+    /// Adds a hash that is known without reading the file.
+    pub(super) fn remember(&self, file: &KnownFile) {
+        let known = file.stamp.and_then(|stamp| self.known(&file.path, stamp));
+        if known.as_ref() != Some(&file.sha256) {
+            self.insert(&file.path, new_entry(file.stamp, Arc::clone(&file.sha256)));
+        }
+    }
+
     pub(crate) fn forget(&self, path: &Path) {
         if lock(&self.entries).remove(&self.name(path)).is_some() {
             self.is_changed.store(true, Ordering::Relaxed);
@@ -196,14 +221,18 @@ fn stamp_of(path: &Path) -> Result<Stamp> {
 
 /// Hashes a file. `stamp` is given if each later change gives the file another one.
 fn read(path: &Path, stamp: Option<Stamp>) -> io::Result<Entry> {
-    Ok(Entry {
+    Ok(new_entry(stamp, sha256(path)?.into()))
+}
+
+fn new_entry(stamp: Option<Stamp>, sha256: Arc<str>) -> Entry {
+    Entry {
         stamp,
-        sha256: sha256(path)?.into(),
+        sha256,
         copy: None,
         read_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
         seen: None,
         is_used: true,
-    })
+    }
 }
 
 /// Hashes a file with this stamp, and fails if it changes meanwhile.

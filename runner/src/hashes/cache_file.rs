@@ -38,13 +38,18 @@ pub(super) struct Entry {
 
 /// Returns the file for the runs that a directory starts on clusters. Directories share 256 files, which limits their total size.
 pub(super) fn in_user_cache(dir: &Path) -> Option<PathBuf> {
+    let number: u8 = Sha256::digest(dir.as_os_str().as_encoded_bytes())[0];
+    Some(user_cache()?.join(format!("hashes-{number:02x}")))
+}
+
+/// Returns the directory for what a client remembers about its runs on clusters.
+pub(crate) fn user_cache() -> Option<PathBuf> {
     let variable = |name: &str| {
         let path = std::env::var_os(name).map(PathBuf::from);
         path.filter(|path| path.is_absolute())
     };
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?;
-    let number: u8 = Sha256::digest(dir.as_os_str().as_encoded_bytes())[0];
-    Some(cache.join(format!("quorate/hashes-{number:02x}")))
+    Some(cache.join("quorate"))
 }
 
 /// Returns the first line of the file, which has the version of its format and a checksum of the rest.

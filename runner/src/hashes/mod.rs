@@ -5,9 +5,12 @@
 
 mod cache;
 mod cache_file;
+mod local_files;
 pub(crate) mod stamp;
 
 pub(crate) use cache::{HashCache, changed};
+pub(crate) use cache_file::user_cache;
+pub(crate) use local_files::{KnownFile, LocalFiles, is_unstored, unstored_name};
 
 use quorate_core::text::hex;
 use sha2::{Digest as _, Sha256};

@@ -1,16 +1,19 @@
 //! The host of local runs: a directory that replaces the cluster and the blob store, and the workers in this process.
 //!
 //! `log/` belongs to one replica, which runs in this process and listens on no port. The lock of that log admits one process at a
-//! time. `blobs/` is the blob store, and the commands of the worker run in `work/`.
+//! time. `blobs/` is the blob store, and the commands of the worker run in `work/`. The store has no copies of the inputs of
+//! edition 2, and not all of its results, because [`LocalFiles`] stand in for them.
 
 mod cleanup;
 #[cfg(feature = "local")]
 mod leftovers;
 #[cfg(feature = "local")]
 mod open;
+mod trim;
 
 use crate::agent::{self, DisplayMode, JobExecutor, StartError};
 use crate::error::{Error, Result};
+use crate::hashes::LocalFiles;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use quorate_work_queue::{Blobs, CancellationToken, Queue};
 use std::ffi::OsString;
@@ -40,6 +43,8 @@ pub struct LocalHost {
     dir: PathBuf,
     queue: Queue,
     blobs: Blobs,
+    /// The stand-ins of that store.
+    pub(crate) files: Arc<LocalFiles>,
     /// A run of a [`Runner`](crate::Runner) holds it, because its cleanup would delete the uploads of another run.
     pub(crate) turn: Arc<Mutex<()>>,
 }

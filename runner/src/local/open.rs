@@ -2,6 +2,7 @@
 
 use super::{DIR, LocalHost, file_url, leftovers};
 use crate::error::{Error, Result};
+use crate::hashes::LocalFiles;
 use quorate_core::error::Reason;
 use quorate_core::log::LogError;
 use quorate_core::machine::StateMachine as _;
@@ -48,8 +49,11 @@ impl LocalHost {
         leftovers::remove(&dir.join("work"), &dir.join("blobs"));
         forget_killed_worker(&queue).await?;
         await_upgrade(&queue, named).await?;
+        let files = LocalFiles::new(Some(dir.clone()));
+        let blobs = Blobs::open(&file_url(&dir.join("blobs")))?;
         Ok(Self {
-            blobs: Blobs::open(&file_url(&dir.join("blobs")))?,
+            blobs: blobs.with_stand_ins(Some(files.clone())),
+            files,
             dir,
             queue,
             turn: Arc::default(),

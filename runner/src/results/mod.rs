@@ -6,14 +6,21 @@ pub mod download;
 mod staging;
 pub(crate) mod warnings;
 
+use crate::agent::{Outlook, ResultItem};
+use crate::definition::Definition;
 use crate::edition1;
 use crate::error::{Error, Result};
 use crate::event::Events;
+use crate::hashes::{KnownFile, LocalFiles};
 use crate::runner::Runner;
-use directory::Directory;
+use directory::{Directory, History};
 use futures::TryStreamExt as _;
-use quorate_work_queue::{Blob, Blobs, ItemView, Name, PipelineSpec, Run, RunView};
+use quorate_work_queue::internal::is_list;
+use quorate_work_queue::{Blob, Blobs, ItemView, Name, PipelineSpec, Run, RunId, RunState};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The directory for the results of a run.
 #[derive(Clone, Debug, Default)]
@@ -21,12 +28,29 @@ pub struct Destination {
     pub dir: PathBuf,
     /// Whether edition 1 puts each result into the directory of its input, and omits its index. Edition 2 always does.
     pub keeps_paths: bool,
-    /// Whether edition 2 also removes the results of other inputs that no longer exist.
-    pub prunes: bool,
+    pub prune: Prune,
+}
+
+/// Whether edition 2 removes all old results: those of deleted inputs, of other parameters and of former stages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Prune {
+    #[default]
+    No,
+    /// Unless a disk with inputs seems to be missing.
+    Checked,
+    Forced,
+}
+
+/// The files that a run would remove from its directory.
+#[derive(Debug, Default, Serialize)]
+pub struct Removals {
+    pub removed: Vec<PathBuf>,
+    /// These stay only if a job that has yet to run writes the same path.
+    pub replaced_or_removed: Vec<PathBuf>,
 }
 
 /// The input files of a run in edition 2. The results alone do not reveal them, because a stage can drop items.
-pub struct InputFiles {
+pub(crate) struct InputFiles {
     /// The directory to which the paths of the results are relative.
     pub(crate) root: Option<PathBuf>,
     /// The absolute paths.
@@ -42,68 +66,160 @@ pub struct WrittenFile {
     pub index: u32,
 }
 
-/// The results that a run has.
+/// The results that a run has, or is predicted to have.
 pub(crate) struct RunResults {
-    view: RunView,
+    id: Option<RunId>,
     spec: PipelineSpec,
-    pub(crate) items: Vec<ItemView>,
+    /// The parameters that the run overrides.
+    params: BTreeMap<String, String>,
+    fingerprint: u64,
+    /// When the run was started or last asked for.
+    requested_ms: u64,
+    /// Whether it has all its results.
+    is_complete: bool,
+    /// The stages other than filters and splitters in which a job has passed nothing on.
+    silent_stages: BTreeSet<Name>,
+    pub(crate) items: Vec<ResultItem>,
     /// The files of each item.
     pub(crate) files: Vec<Vec<Blob>>,
     pub(crate) store: Option<Blobs>,
 }
 
-impl Destination {
-    /// Fails if the directory cannot take the results of a run. It leaves nothing behind. Only edition 2 passes `inputs`.
-    pub(crate) fn check(&self, pipeline: &Name, inputs: Option<&InputFiles>) -> Result<()> {
-        self.check_edition(inputs.is_some())?;
-        download::check_dir(&self.dir)?;
-        if inputs.is_some() {
-            self.directory(pipeline, inputs, &Events::ignored())
-                .check()?;
-        }
-        Ok(())
-    }
+/// Brings the results of one command to its directory.
+pub(crate) struct Delivery {
+    destination: Destination,
+    definition: Definition,
+    /// Unknown in edition 1, and to a command that has not started the run.
+    inputs: Option<InputFiles>,
+    history: History,
+}
 
-    /// Writes the results that a run has. `inputs` are unknown to a command that has not started the run.
+impl Destination {
+    /// Writes the results that a run has, whichever run has written to the directory last.
     pub async fn deliver(
         &self,
         runner: &Runner,
+        definition: &Definition,
         run: &Run,
-        inputs: Option<&InputFiles>,
         events: &Events,
     ) -> Result<Vec<WrittenFile>> {
-        let results = read_results(runner, run).await?;
-        self.check_edition(results.spec.is_edition_2())?;
-        warnings::of_results(&results.items, &results.files, events);
-        if results.spec.is_edition_2() {
-            let directory = self.directory(&results.view.pipeline, inputs, events);
-            directory.update(&results).await
-        } else {
-            edition1::copy::copy(self, &results, events).await
-        }
+        let delivery = Delivery {
+            destination: self.clone(),
+            definition: definition.clone(),
+            inputs: None,
+            history: History::default(),
+        };
+        delivery.deliver(runner, run, events).await
     }
 
     fn check_edition(&self, is_edition_2: bool) -> Result<()> {
-        if self.prunes && !is_edition_2 {
+        if self.prune != Prune::No && !is_edition_2 {
             return Err(Error::usage(
                 "--prune needs the record of the written files; set edition = 2 in the pipeline, or omit --prune",
             ));
         }
         Ok(())
     }
+}
 
-    fn directory<'a>(
-        &'a self,
-        pipeline: &'a Name,
-        inputs: Option<&'a InputFiles>,
-        events: &'a Events,
-    ) -> Directory<'a> {
+impl Delivery {
+    /// Fails if the directory cannot take the results of a run. It leaves nothing behind. Only edition 2 passes `inputs`.
+    pub(crate) fn prepare(
+        destination: &Destination,
+        definition: &Definition,
+        inputs: Option<InputFiles>,
+    ) -> Result<Self> {
+        destination.check_edition(inputs.is_some())?;
+        download::check_dir(&destination.dir)?;
+        let mut delivery = Self {
+            destination: destination.clone(),
+            definition: definition.clone(),
+            inputs,
+            history: History::default(),
+        };
+        if delivery.inputs.is_some() {
+            delivery.history = delivery.directory(&Events::ignored()).check()?;
+        }
+        Ok(delivery)
+    }
+
+    /// Writes the results that a run has.
+    pub(crate) async fn deliver(
+        &self,
+        runner: &Runner,
+        run: &Run,
+        events: &Events,
+    ) -> Result<Vec<WrittenFile>> {
+        let mut results = read_results(runner, run).await?;
+        self.destination
+            .check_edition(results.spec.is_edition_2())?;
+        warnings::of_results(&results.items, &results.files, events);
+        if !results.spec.is_edition_2() {
+            return edition1::copy::copy(&self.destination, &results, events).await;
+        }
+        // The store may lack a result that the directory has under another path.
+        let stand_ins = self.stand_ins(runner)?;
+        results.store = results
+            .store
+            .map(|store| store.with_stand_ins(Some(stand_ins)));
+        self.directory(events).update(&results).await
+    }
+
+    /// Writes the files that a run of edition 2 has so far, without a report.
+    pub(crate) async fn deliver_early(&self, runner: &Runner, run: &Run) -> Result<()> {
+        let results = read_results(runner, run).await?;
+        let events = Events::ignored();
+        let mut directory = self.directory(&events);
+        directory.prune = Prune::No;
+        directory.write_early(&results).await
+    }
+
+    /// Returns what a run of edition 2 with this outlook would remove.
+    pub(crate) async fn removals(
+        &self,
+        outlook: &Outlook,
+        (spec, params, fingerprint): (&PipelineSpec, &BTreeMap<String, String>, u64),
+        store: Option<Blobs>,
+    ) -> Result<Removals> {
+        let results = RunResults {
+            id: None,
+            spec: spec.clone(),
+            params: params.clone(),
+            fingerprint,
+            requested_ms: u64::MAX,
+            is_complete: true,
+            silent_stages: BTreeSet::new(),
+            files: files_of(&outlook.results, store.as_ref()).await?,
+            items: outlook.results.clone(),
+            store,
+        };
+        self.directory(&Events::ignored()).removals(&results).await
+    }
+
+    /// Returns each file that the directory should have from earlier runs, with its stage if that is known.
+    pub(crate) fn recorded_files(&self) -> Result<Vec<(KnownFile, Option<Name>)>> {
+        self.directory(&Events::ignored()).recorded_files()
+    }
+
+    /// Returns the stand-ins of a runner, after it has added the files that the directory has now.
+    pub(crate) fn stand_ins(&self, runner: &Runner) -> Result<Arc<LocalFiles>> {
+        let stand_ins = runner.local_files();
+        stand_ins.add_results(
+            self.recorded_files()?
+                .into_iter()
+                .map(|(file, _)| file)
+                .collect(),
+        );
+        Ok(stand_ins)
+    }
+
+    fn directory<'a>(&'a self, events: &'a Events) -> Directory<'a> {
         Directory {
-            path: &self.dir,
-            pipeline,
-            prunes: self.prunes,
-            root: inputs.and_then(|inputs| inputs.root.as_deref()),
-            inputs: inputs.map(|inputs| inputs.paths.as_slice()),
+            path: &self.destination.dir,
+            definition: &self.definition,
+            prune: self.destination.prune,
+            inputs: self.inputs.as_ref(),
+            history: &self.history,
             events,
         }
     }
@@ -116,20 +232,44 @@ async fn read_results(runner: &Runner, run: &Run) -> Result<RunResults> {
         .queue
         .pipeline(view.pipeline.as_str(), Some(view.version))
         .await?;
-    let items: Vec<ItemView> = run.results().try_collect().await?;
+    let result = |view: ItemView| ResultItem {
+        stage: view.stage,
+        item: view.item,
+        is_known: true,
+    };
+    let items: Vec<ResultItem> = run.results().map_ok(result).try_collect().await?;
     let mut store = None;
     if items.iter().any(|result| !result.item.inputs.is_empty()) {
         store = runner.store.existing().await?;
+        download::require_store(store.as_ref())?;
     }
-    let mut files = Vec::new();
-    for ItemView { item, .. } in &items {
-        files.push(download::expand(&item.inputs, download::require_store(store.as_ref())).await?);
-    }
+    let silent = view
+        .stages
+        .iter()
+        .filter(|stage| stage.dropped > 0 && !stage.kind.filters_or_routes());
     Ok(RunResults {
-        view,
+        id: Some(view.id),
         spec: stored.spec,
+        fingerprint: view.fingerprint.unwrap_or_default(),
+        requested_ms: view.requested.unwrap_or(view.created).0,
+        is_complete: view.state == RunState::Completed
+            && view.stages.iter().all(|stage| stage.skipped == 0),
+        silent_stages: silent.map(|stage| stage.name.clone()).collect(),
+        params: view.params,
+        files: files_of(&items, store.as_ref()).await?,
         items,
-        files,
         store,
     })
+}
+
+async fn files_of(items: &[ResultItem], store: Option<&Blobs>) -> Result<Vec<Vec<Blob>>> {
+    let mut files = Vec::new();
+    for ResultItem { item, .. } in items {
+        files.push(if item.inputs.iter().any(|file| is_list(&file.uri)) {
+            download::expand(&item.inputs, download::require_store(store)).await?
+        } else {
+            item.inputs.clone()
+        });
+    }
+    Ok(files)
 }

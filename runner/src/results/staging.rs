@@ -101,7 +101,7 @@ pub(crate) fn place(file: &Path, to: &Path) -> Result<()> {
     let (dir, failed) = (to.parent().unwrap_or(to), |error: io::Error| {
         Error::file(to, error)
     });
-    fs::create_dir_all(dir).map_err(|error| unusable(dir, error))?;
+    fs::create_dir_all(dir).map_err(failed)?;
     match fs::rename(file, to) {
         // Another file system is mounted below the directory of the download.
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {

@@ -1,9 +1,9 @@
 //! Warns of results that are probably not what the author of the pipeline expects.
 
-use crate::agent::is_flattened;
+use crate::agent::{ResultItem, is_flattened};
 use crate::event::Events;
 use quorate_core::text::count;
-use quorate_work_queue::{Blob, ItemView};
+use quorate_work_queue::Blob;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const SEARCHED_MAX: usize = 10_000;
 
 /// Warns of empty results, and of files that lose their directories. `files` are those of each item.
-pub(crate) fn of_results(items: &[ItemView], files: &[Vec<Blob>], events: &Events) {
+pub(crate) fn of_results(items: &[ResultItem], files: &[Vec<Blob>], events: &Events) {
     let (mut empty, mut flattened) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
     for (result, files) in items.iter().zip(files) {
         if files.is_empty() && result.item.payload.is_empty() {

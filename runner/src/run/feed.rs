@@ -2,12 +2,13 @@
 
 use crate::error::{Error, Result};
 use crate::event::Events;
-use crate::hashes::{HashCache, changed};
+use crate::hashes::{HashCache, changed, unstored_name};
 use crate::inputs::content::Content;
 use crate::inputs::upload::{name_in_store, require_store, upload_failure};
 use futures::future::try_join_all;
 use quorate_core::error::Hint;
 use quorate_core::retry::{Backoff, lacks_room};
+use quorate_work_queue::internal::OWN;
 use quorate_work_queue::{Blob, Blobs, Item, Queue, Run, RunView};
 use std::ops::Range;
 use std::path::Path;
@@ -21,6 +22,8 @@ pub(crate) struct Feeder<'a> {
     pub(crate) queue: &'a Queue,
     /// The blob store, if there are files.
     pub(crate) store: Option<&'a Blobs>,
+    /// Whether the workers read the input files in their places.
+    pub(crate) is_local: bool,
     pub(crate) run: &'a Run,
     /// The state of the run before this process has added any input.
     pub(crate) view: &'a RunView,
@@ -28,11 +31,18 @@ pub(crate) struct Feeder<'a> {
 }
 
 impl Feeder<'_> {
-    /// Adds the hashed input of edition 2.
-    pub(crate) async fn content(&self, mut content: Content, hashes: &HashCache) -> Result<()> {
+    /// Adds the hashed input of edition 2. It uploads only the files for which `needs_copy` is true.
+    pub(crate) async fn content(
+        &self,
+        mut content: Content,
+        hashes: &HashCache,
+        needs_copy: impl Fn(&Blob) -> bool,
+    ) -> Result<()> {
         let total = content.items.len();
         for range in self.missing(total, ITEMS_AT_ONCE) {
-            let unstored = self.find_copies(&mut content, range.clone(), hashes).await;
+            let unstored = self
+                .find_copies(&mut content, range.clone(), hashes, &needs_copy)
+                .await;
             let unstored = unstored.map_err(|error| self.incomplete(error))?;
             let mut first = range.start;
             for (number, indexes) in unstored.chunks(FILES_AT_ONCE).enumerate() {
@@ -61,30 +71,39 @@ impl Feeder<'_> {
             .collect()
     }
 
-    /// Sets the URI of each file that is known to be in the store. Returns the indexes of the others, in order.
+    /// Sets the URI of each file that is known to be in the store, or needs no copy. Returns the indexes of the others, in order.
     async fn find_copies(
         &self,
         content: &mut Content,
         range: Range<usize>,
         hashes: &HashCache,
+        needs_copy: impl Fn(&Blob) -> bool,
     ) -> Result<Vec<usize>> {
         let Some(store) = self.store else {
             return Ok(Vec::new());
         };
-        let mut copies = Vec::new();
+        let folder = format!("{OWN}{}", self.queue.blob_store().await?.cluster_id);
+        let (mut copies, mut names) = (Vec::new(), Vec::new());
         for (index, (path, _)) in content.files.range(range.clone()) {
             let file = &mut content.items[*index].inputs[0];
+            names.push(unstored_name(&folder, file));
             file.uri = hashes.copy_of(path).unwrap_or_default();
             copies.push(file.clone());
         }
         let queue = self.queue.clone().blobs(store.clone());
         let reusable = queue.reusable_copies(&copies).await?;
         let mut unstored = Vec::new();
-        let files = content.files.range(range).zip(reusable);
-        for ((index, (path, _)), _) in files.filter(|(_, is_reusable)| !is_reusable) {
+        let files = content.files.range(range).zip(names).zip(reusable);
+        for (((index, (path, _)), name), _) in files.filter(|(_, is_reusable)| !is_reusable) {
+            let file = &mut content.items[*index].inputs[0];
+            if self.is_local {
+                file.uri = name;
+                continue;
+            }
             match name_in_store(store, path)? {
-                Some(name) => content.items[*index].inputs[0].uri = name,
-                None => unstored.push(*index),
+                Some(stored) => file.uri = stored,
+                None if needs_copy(file) => unstored.push(*index),
+                None => file.uri = name,
             }
         }
         Ok(unstored)

@@ -1,9 +1,11 @@
 //! One request for a run, from its arguments to its results. The command line and [`RunBuilder`](crate::RunBuilder) share it.
 //!
-//! [`RunRequest::validate`] finds the mistakes that need no queue, and changes nothing. [`ValidatedRun::start`] hashes the inputs
-//! and chooses the run. [`StartedRun::follow`] adds the inputs, runs the local workers, and delivers the results.
+//! [`RunRequest::validate`] finds the mistakes that need no queue, and changes nothing. [`ValidatedRun::start`] hashes the inputs,
+//! makes a `plan`, and chooses the run. [`StartedRun::follow`] adds the inputs, runs the local workers, and delivers the results.
 
 pub(crate) mod feed;
+mod plan;
+mod spill;
 pub mod stale;
 mod started;
 mod workers;
@@ -11,25 +13,29 @@ mod workers;
 pub use started::{Ending, StartedRun};
 pub use workers::{LocalWorkers, WorkerOptions};
 
-use crate::agent::{Forecast, StageForecast};
+use crate::agent::{KnownRecipes, StageForecast};
 use crate::choice::key::{Env, script_stamps, work_key};
-use crate::choice::{Chooser, Key, ResumeOptions};
+use crate::choice::{Chooser, Key, ResumeOptions, RunCriteria};
 use crate::definition::Definition;
 use crate::edition1;
 use crate::error::{Error, Result};
 use crate::event::Events;
-use crate::hashes::HashCache;
+use crate::hashes::{HashCache, LocalFiles};
 use crate::inputs::content::Content;
 use crate::inputs::upload::require_store;
 use crate::inputs::{Item as Input, Items};
 use crate::local;
-use crate::results::{Destination, InputFiles};
+use crate::results::{Delivery, Destination, InputFiles, Removals};
 use crate::runner::Runner;
+use plan::{Plan, Planner, Trust};
 use quorate_core::error::Hint;
-use quorate_work_queue::{Blobs, PipelineSpec};
+use quorate_work_queue::{Blobs, Code, PipelineSpec, Queue, Run};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+
+/// The number of items from which the client of a cluster learns what has changed, if it needs no plan for all of them.
+const SAMPLE_ITEMS: usize = 100;
 
 /// What a user asks for.
 pub struct RunRequest {
@@ -57,6 +63,15 @@ pub struct ValidatedRun {
     /// The digests of the images of local workers.
     images: BTreeMap<String, String>,
     hashes: HashCache,
+    delivery: Option<Delivery>,
+}
+
+/// What a dry run predicts.
+pub struct DryRun {
+    /// The number of items in the input.
+    pub items: usize,
+    pub stages: Vec<StageForecast>,
+    pub removals: Removals,
 }
 
 /// The items of a run.
@@ -103,9 +118,8 @@ impl RunRequest {
                 fingerprint,
             }
         };
-        if let Some(destination) = &self.destination {
-            destination.check(&self.definition.name, input.files().as_ref())?;
-        }
+        let prepare = |destination| Delivery::prepare(destination, &self.definition, input.files());
+        let delivery = self.destination.as_ref().map(prepare).transpose()?;
 
         let hashes = match input {
             RunInput::Edition1 { .. } => HashCache::default(),
@@ -118,6 +132,7 @@ impl RunRequest {
             input,
             images,
             hashes,
+            delivery,
         })
     }
 
@@ -139,14 +154,25 @@ impl ValidatedRun {
 
     /// Stores the definition, and chooses the run. A new one has no items yet.
     pub async fn start<'a>(&'a self, runner: &'a Runner) -> Result<StartedRun<'a>> {
+        // Such a run cannot be replaced if its plan turns out to be wrong.
+        if self.request.key.is_some() || self.request.resume.resume {
+            return self.start_with(runner, Trust::Nothing).await;
+        }
+        self.start_with(runner, Trust::Forecast).await
+    }
+
+    async fn start_with<'a>(&'a self, runner: &'a Runner, trust: Trust) -> Result<StartedRun<'a>> {
         let request = &self.request;
         let store = self.open_store(runner).await?;
         let definition = self.hashed_definition().await?;
         let mut input = self.input.clone();
         if let RunInput::Edition2(content) = &mut input {
             content.hash(&self.hashes, &request.events).await?;
+            runner.local_files().add_inputs(&self.hashes);
         }
 
+        let known = runner.queue.pipeline(definition.name.as_str(), None).await;
+        let is_new = known.is_err_and(|error| error.code == Code::NotFound);
         let stored = definition.store_for_run(runner, &request.events).await?;
         let chooser = Chooser {
             queue: &runner.queue,
@@ -158,22 +184,20 @@ impl ValidatedRun {
         };
         let env = self.keyed_env();
         let mut stamps = Vec::new();
+        let mut plan = None;
         let run = match &input {
             RunInput::Edition1 { fingerprint, .. } => {
                 edition1::choose(&chooser, request.key.as_deref(), *fingerprint, &env).await?
             }
             RunInput::Edition2(content) => {
                 stamps = script_stamps(&stored.spec, &definition.dir, &env);
-                let fingerprint = content.fingerprint(&request.params);
+                let queue = with_store(runner, store.clone());
+                let cache = (!is_new).then_some(&queue);
+                plan = Box::pin(self.plan(runner, cache, &stored.spec, content, trust)).await;
                 let local_env = runner.is_local().then_some(env.as_slice());
+                let fingerprint = content.fingerprint(&request.params);
                 let derived = work_key(&stored.spec, fingerprint, &stamps, local_env);
-                let key = request
-                    .key
-                    .as_deref()
-                    .map_or(Key::Derived(&derived), Key::Own);
-                chooser
-                    .choose(key, fingerprint, &request.params, store.as_ref())
-                    .await?
+                Box::pin(self.choose(&chooser, &queue, (&derived, content), plan.as_ref())).await?
             }
         };
         Ok(StartedRun {
@@ -185,36 +209,119 @@ impl ValidatedRun {
             store,
             input,
             stamps,
+            plan,
+            trust,
+            is_successor: false,
         })
     }
 
-    /// Returns the number of items, and predicts the jobs of each stage. Without a runner, nothing is cached.
-    pub async fn forecast(&self, runner: Option<&Runner>) -> Result<(usize, Vec<StageForecast>)> {
+    /// Returns the plan for all items, and says what has changed. Without a plan, the run needs all its files in the store.
+    async fn plan(
+        &self,
+        runner: &Runner,
+        queue: Option<&Queue>,
+        spec: &PipelineSpec,
+        content: &Content,
+        trust: Trust,
+    ) -> Option<Plan> {
+        let is_needed = queue.is_some() && (runner.is_local() || self.delivery.is_some());
+        let mut items = content.items.as_slice();
+        if !is_needed {
+            items = &items[..items.len().min(SAMPLE_ITEMS)];
+        }
+        let recipes = KnownRecipes::load(runner.local_dir());
+        let planner = Planner {
+            validated: self,
+            queue,
+            spec,
+            recipes: &recipes,
+            delivered: runner.local_files(),
+            trust,
+        };
+        let planned = planner.plan(items).await;
+        let plan = planned
+            .inspect_err(|error| tracing::debug!(%error, "the run has no plan"))
+            .ok()?;
+        let _best_effort = recipes.save();
+        if trust == Trust::Forecast {
+            plan.report_changes(&self.request.events);
+        }
+        is_needed.then_some(plan)
+    }
+
+    /// Chooses the run of edition 2 for the hashed input with its derived key. `queue` has the blob store, if there is one.
+    async fn choose(
+        &self,
+        chooser: &Chooser<'_>,
+        queue: &Queue,
+        (derived, content): (&str, &Content),
+        plan: Option<&Plan>,
+    ) -> Result<Run> {
+        let request = &self.request;
+        let store = queue.required_blobs().ok();
+        let mut absent_files = None;
+        let mut own_store = store.cloned();
+        if let Some((plan, store)) = plan.zip(store) {
+            if chooser.is_local
+                && request.key.is_none()
+                && !request.resume.is_requested()
+                && let Some(run) = chooser.repeated(derived, &plan.outlook, store).await?
+            {
+                return Ok(run);
+            }
+            absent_files = plan
+                .store_list(queue, chooser.is_local, content, &request.events)
+                .await?;
+            own_store = Some(store.clone().with_stand_ins(Some(plan.delivered.clone())));
+        }
+        let criteria = RunCriteria {
+            key: request
+                .key
+                .as_deref()
+                .map_or(Key::Derived(derived), Key::Own),
+            fingerprint: content.fingerprint(&request.params),
+            params: &request.params,
+            absent_files,
+            store,
+            own_store: own_store.as_ref(),
+        };
+        chooser.choose(&criteria).await
+    }
+
+    /// Predicts the jobs of each stage, and the files that the run removes. Without a runner, nothing is cached.
+    pub async fn forecast(&self, runner: Option<&Runner>) -> Result<DryRun> {
         let request = &self.request;
         let RunInput::Edition2(mut content) = self.input.clone() else {
             unreachable!("a dry run of edition 1 is not validated");
         };
         let definition = self.hashed_definition().await?;
         content.hash(&self.hashes, &request.events).await?;
-        let mut queue = None;
+        let mut store = None;
         if let Some(runner) = runner {
-            queue = Some(match runner.readable_store().await {
-                Some(store) => runner.queue.clone().blobs(store),
-                None => runner.queue.clone(),
-            });
+            runner.local_files().add_inputs(&self.hashes);
+            store = runner.readable_store().await;
         }
-        let is_local = request.workers.is_some();
-        let forecast = Forecast {
+        let spec = definition.spec.as_ref().unwrap_or(&self.spec);
+        let queue = runner.map(|runner| with_store(runner, store.clone()));
+        let planner = Planner {
+            validated: self,
             queue: queue.as_ref(),
-            pipeline: &definition.name,
-            spec: definition.spec.as_ref().unwrap_or(&self.spec),
-            dir: &definition.dir,
-            env: is_local.then_some(request.env()),
-            images: is_local.then_some(&self.images),
-            params: &request.params,
-            from: request.resume.from.as_ref(),
+            spec,
+            recipes: &KnownRecipes::load(request.workers.as_ref().map(LocalWorkers::state_dir)),
+            delivered: LocalFiles::new(None),
+            trust: Trust::Forecast,
         };
-        Ok((content.items.len(), forecast.run(content.items).await?))
+        let outlook = Box::pin(planner.plan(&content.items)).await?.outlook;
+        let mut removals = Removals::default();
+        if let Some(delivery) = &self.delivery {
+            let run = (spec, &request.params, content.fingerprint(&request.params));
+            removals = Box::pin(delivery.removals(&outlook, run, store)).await?;
+        }
+        Ok(DryRun {
+            items: content.items.len(),
+            stages: outlook.stages,
+            removals,
+        })
     }
 
     /// Opens the blob store. Only a run with input files needs one, and edition 2 uses any other to find lost files.
@@ -241,6 +348,14 @@ impl ValidatedRun {
             env.push((format!("image={name}").into(), digest.into()));
         }
         env
+    }
+}
+
+fn with_store(runner: &Runner, store: Option<Blobs>) -> Queue {
+    let queue = runner.queue.clone();
+    match store {
+        Some(store) => queue.blobs(store),
+        None => queue,
     }
 }
 

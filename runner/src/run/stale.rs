@@ -115,7 +115,7 @@ pub(super) async fn warn_of_small_cache(
         .fold(0, u64::saturating_add);
     if bytes > max {
         events.warn(format_args!("the results have {bytes} bytes, but cache_max_bytes is {max}, so the next run repeats jobs; raise it in the \
-             file of the pipeline"
+             file of the pipeline, or write the results to a directory with --to"
         ));
     }
 }

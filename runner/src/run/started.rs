@@ -1,6 +1,7 @@
 //! Takes a chosen run to its end. The caller watches it, because the command line and the library show it differently.
 
 use super::feed::Feeder;
+use super::plan::{Plan, Trust};
 use super::{RunInput, ValidatedRun, stale};
 use crate::choice::key::script_stamps;
 use crate::choice::known::KnownRun;
@@ -10,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::hashes::stamp::Stamp;
 use crate::results::WrittenFile;
 use crate::runner::Runner;
-use quorate_work_queue::{Blobs, CancellationToken, PipelineSpec, Run, RunView};
+use quorate_work_queue::{Blob, Blobs, CancellationToken, PipelineSpec, Run, RunView};
 use std::path::Path;
 
 /// The run that serves a request.
@@ -27,6 +28,10 @@ pub struct StartedRun<'a> {
     pub(super) input: RunInput,
     /// The stamps of the scripts of each stage at the start, in edition 2.
     pub(super) stamps: Vec<Vec<Stamp>>,
+    pub(super) plan: Option<Plan>,
+    pub(super) trust: Trust,
+    /// Whether it follows another run of the same request.
+    pub(super) is_successor: bool,
 }
 
 /// How the wait for a run has ended. `E` is the error type of its watcher.
@@ -39,6 +44,8 @@ pub enum Ending<E> {
         /// Why the results so far could not be written.
         delivery: Option<Error>,
     },
+    /// The run is cancelled, because a job needs a file that its plan has left out. [`StartedRun::successor`] replaces it.
+    Replaced,
     /// The caller has stopped waiting. The run is not cancelled.
     Interrupted,
 }
@@ -51,6 +58,7 @@ impl<'a> StartedRun<'a> {
         let feeder = Feeder {
             queue: &self.runner.queue,
             store: self.store.as_ref(),
+            is_local: self.runner.is_local(),
             run: &self.run,
             view: &self.first,
             events: &request.events,
@@ -59,7 +67,11 @@ impl<'a> StartedRun<'a> {
             RunInput::Edition1 { inputs, .. } => {
                 edition1::feed(&feeder, inputs, &request.items).await
             }
-            RunInput::Edition2(content) => feeder.content(content.clone(), hashes).await,
+            RunInput::Edition2(content) => {
+                let plan = self.plan.as_ref().filter(|_| self.relies_on_plan());
+                let needs_copy = |input: &Blob| plan.is_none_or(|plan| plan.needs(input));
+                feeder.content(content.clone(), hashes, needs_copy).await
+            }
         };
         // The run can take days, and a kill would lose the names of the uploaded copies.
         hashes.save();
@@ -91,15 +103,24 @@ impl<'a> StartedRun<'a> {
         Some(self.deliver().await.map(|_| destination.dir.as_path()))
     }
 
-    /// Starts a second run after a request has completed an earlier one on a cluster, whose workers may have changed meanwhile. That
-    /// run takes all valid work from the cache. Returns `None` if it is not needed, or would repeat valid work.
-    pub async fn check_again(&self) -> Result<Option<Self>> {
+    /// Starts the run that must follow this one, if any. It takes all valid work from the cache.
+    ///
+    /// A replaced run has a successor. So does an earlier run on a cluster that this request has completed, because the workers may
+    /// have changed meanwhile, unless that would repeat valid work.
+    pub async fn successor<E>(&self, ending: &Ending<E>) -> Result<Option<Self>> {
         let request = &self.validated.request;
+        if matches!(ending, Ending::Replaced) {
+            let mut started =
+                Box::pin(self.validated.start_with(self.runner, Trust::Nothing)).await?;
+            started.is_successor = true;
+            return Ok(Some(started));
+        }
         let is_chosen_by_user = request.key.is_some() || request.resume.is_requested();
         if !self.is_edition_2()
             || self.runner.is_local()
             || is_chosen_by_user
             || !self.run.is_existing()
+            || self.is_successor
         {
             return Ok(None);
         }
@@ -109,7 +130,14 @@ impl<'a> StartedRun<'a> {
         request.events.notice(
             "the workers may have changed during that run, so a new one checks its results against the cache",
         );
-        Ok(Some(self.validated.start(self.runner).await?))
+        let mut started = Box::pin(self.validated.start(self.runner)).await?;
+        started.is_successor = true;
+        Ok(Some(started))
+    }
+
+    /// Whether the run lacks files that a job would need if the forecast is wrong.
+    fn relies_on_plan(&self) -> bool {
+        self.trust == Trust::Forecast && self.first.absent_files.is_some()
     }
 
     fn is_edition_2(&self) -> bool {
@@ -123,7 +151,8 @@ impl<'a> StartedRun<'a> {
         let feeding = async { Ok(self.feed().await?) };
         let ((), held) = tokio::select! {
             ended = futures::future::try_join(feeding, watching) => ended?,
-            error = self.until_lost() => return Err(error.into()),
+            error = self.until_lost() => return Ok(self.replace(error).await?),
+            never = Box::pin(self.spill_continuously()) => match never {},
         };
         let ending = match held {
             Some(error) => {
@@ -136,6 +165,19 @@ impl<'a> StartedRun<'a> {
         Ok(ending?)
     }
 
+    /// Cancels a run that lacks a file because of its plan. Returns the error if the file is lost for another reason.
+    async fn replace<E>(&self, lost: Error) -> Result<Ending<E>> {
+        if !self.relies_on_plan() {
+            return Err(lost);
+        }
+        self.run.cancel().await?;
+        self.validated.request.events.notice(format_args!(
+            "run {} is replaced, because a job that was expected to be cached has to run, and needs its files",
+            self.first.id
+        ));
+        Ok(Ending::Replaced)
+    }
+
     /// Waits until a file of the run is missing. Only edition 2 looks for that, because its next run can make the file again.
     async fn until_lost(&self) -> Error {
         let store = self.store.clone().filter(|_| self.is_edition_2());
@@ -143,14 +185,18 @@ impl<'a> StartedRun<'a> {
     }
 
     async fn deliver(&self) -> Result<Vec<WrittenFile>> {
-        let request = &self.validated.request;
-        let Some(destination) = &request.destination else {
+        let events = &self.validated.request.events;
+        let Some(delivery) = &self.validated.delivery else {
             return Ok(Vec::new());
         };
-        let inputs = self.input.files();
-        destination
-            .deliver(self.runner, &self.run, inputs.as_ref(), &request.events)
-            .await
+        let written = Box::pin(delivery.deliver(self.runner, &self.run, events)).await;
+        if self.is_edition_2()
+            && let Err(error) = Box::pin(self.trim()).await
+            && written.is_ok()
+        {
+            events.warn(format_args!("cannot shrink the cache: {error}"));
+        }
+        written
     }
 
     async fn warn_of_stale_results(&self) {
@@ -167,7 +213,9 @@ impl<'a> StartedRun<'a> {
             &self.validated.keyed_env(),
         );
         stale::warn_of_changed_work(&view, &self.stamps, &stamps, request);
-        stale::warn_of_small_cache(&self.spec, &self.run, self.store.as_ref(), &request.events)
-            .await;
+        if request.destination.is_none() {
+            stale::warn_of_small_cache(&self.spec, &self.run, self.store.as_ref(), &request.events)
+                .await;
+        }
     }
 }

@@ -9,6 +9,7 @@ use quorate_work_queue::{CancellationToken, Name, PipelineSpec, Resources, RunVi
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
 pub struct WorkerOptions {
@@ -101,7 +102,8 @@ impl LocalWorkers {
         }
         let stop = stop.child_token();
         let pipeline = (&self.name, &self.spec, self.dir.as_path());
-        let config = self.config.clone();
+        let mut config = self.config.clone();
+        config.local_files = Some(Arc::clone(&host.files));
         let workers = agent::run_stages_in(
             &self.images,
             host.plain_queue(),

@@ -2,7 +2,7 @@
 
 use super::Bench;
 use futures::TryStreamExt as _;
-use quorate_runner::agent::{self, Forecast, Images, StageForecast};
+use quorate_runner::agent::{self, Forecast, Images, KnownRecipes, StageForecast};
 use quorate_work_queue::{
     Blob, Blobs, Item, ItemView, Name, NewRun, PipelineSpec, Queue, RunState,
 };
@@ -86,8 +86,10 @@ impl Project {
             images: None,
             params: &new.params,
             from: new.from.as_ref(),
+            remade: None,
+            recipes: &KnownRecipes::default(),
         };
-        let forecast = forecast.run(new.items.clone()).await.unwrap();
+        let forecast = forecast.run(&new.items).await.unwrap().stages;
         self.queue.put_pipeline(name, spec.clone()).await.unwrap();
         let run = self.queue.start_run(name, new).await.unwrap();
         let working = Box::pin(agent::run_stages_in(

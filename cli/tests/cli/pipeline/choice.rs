@@ -83,6 +83,7 @@ fn a_run_with_a_key_does_not_continue_with_other_work() {
 fn a_run_whose_files_are_deleted_is_replaced() {
     let project = held(RUN);
     std::fs::remove_dir_all(project.path(".quorate/blobs")).unwrap();
+    std::fs::remove_file(project.path("out/a")).unwrap();
     project.write("go", "");
     let (_, said) = project.ends(0, RUN);
     assert!(said.contains("no longer in the blob store"), "{said}");

@@ -4,9 +4,9 @@ use super::local::Project;
 use super::{stage, with};
 use serde_json::{Value, json};
 
-const COPY: &str = r#"cp "$WORK_INPUT_DIR"/* "$out""#;
+pub(super) const COPY: &str = r#"cp "$WORK_INPUT_DIR"/* "$out""#;
 
-fn edition_2(stages: &[Value]) -> Project {
+pub(super) fn edition_2(stages: &[Value]) -> Project {
     let project = Project::new(&[]);
     project.write(
         "p.yaml",
@@ -16,12 +16,12 @@ fn edition_2(stages: &[Value]) -> Project {
 }
 
 #[track_caller]
-fn says(project: &Project, code: i32, line: &str, text: &str) {
+pub(super) fn says(project: &Project, code: i32, line: &str, text: &str) {
     let (_, log) = project.ends(code, line);
     assert!(log.contains(text), "{line}: {log}");
 }
 
-fn document(project: &Project, line: &str) -> Value {
+pub(super) fn document(project: &Project, line: &str) -> Value {
     project
         .ends(0, &format!("{line} --local -o json"))
         .0

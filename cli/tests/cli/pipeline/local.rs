@@ -29,7 +29,7 @@ impl Running {
         Pid::from_child(self.0.as_ref().unwrap())
     }
 
-    fn wait(mut self) -> i32 {
+    pub(super) fn wait(mut self) -> i32 {
         wait(self.0.take().unwrap())
     }
 }

@@ -1,23 +1,31 @@
 //! Records the items that a job emits for its entry in the cache, and checks that a stored entry is complete.
 
-use crate::agent::files::prefix;
 use futures::future::try_join_all;
 use quorate_core::{codec, lock};
-use quorate_work_queue::internal::TRANSFERS_MAX;
-use quorate_work_queue::machine::{Blob, CacheNote, Completion, Item, Lease, limits};
+use quorate_work_queue::internal::{TRANSFERS_MAX, is_list};
+use quorate_work_queue::machine::{Blob, CacheNote, Completion, Item, limits};
 use quorate_work_queue::{BlobError, Blobs, Queue};
 use serde::{Deserialize, Serialize};
-use std::sync::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 /// Maximum size of the recorded items of a job, which its slot keeps in memory.
 const RECORD_BYTES_MAX: usize = codec::BYTES_MAX;
 
-/// The content of [`CacheNote::items`], which is empty if the job has emitted nothing.
+/// The files of each list, by the reference to the list.
+type Lists = BTreeMap<Arc<str>, Vec<Blob>>;
+
+/// The content of [`CacheNote::items`], which is empty if the job has emitted nothing and has no list of files.
 #[derive(Serialize, Deserialize)]
 enum Record {
     Items(Vec<Item>),
-    /// A file that contains the other variant.
+    /// A file that contains another variant. It is an upload, which an evicted entry keeps.
     File(Blob),
+    /// The file of a list is deleted with the files that it names, so the record has a copy.
+    Listed {
+        items: Vec<Item>,
+        lists: Lists,
+    },
 }
 
 /// The items of an attempt, and their size. It gives up the items if they exceed [`RECORD_BYTES_MAX`].
@@ -38,42 +46,57 @@ impl Recorder {
         }
     }
 
-    /// Returns a note with the record, or the reason why there can be none.
-    pub(super) async fn note(&self, queue: &Queue, lease: &Lease) -> Result<CacheNote, String> {
+    /// Returns a note with the record of a job with these outputs, or the reason why there can be none.
+    pub(super) async fn note(&self, queue: &Queue, outputs: &[Blob]) -> Result<CacheNote, String> {
         let (items, bytes) = std::mem::take(&mut *lock(&self.0));
         if bytes > RECORD_BYTES_MAX {
             return Err(format!(
                 "its items have more than {RECORD_BYTES_MAX} bytes; emit fewer items, or files"
             ));
         }
-        if items.is_empty() {
+        let emitted = || items.iter().flat_map(|item| &item.inputs);
+        let mut lists = Lists::new();
+        let mut list_bytes = 0;
+        for list in outputs
+            .iter()
+            .chain(emitted())
+            .filter(|file| is_list(&file.uri))
+        {
+            let files = queue.expand_files(vec![list.clone()]).await;
+            let files = files.map_err(|error| error.detail)?;
+            list_bytes += codec::encode(&files).len() + list.uri.len();
+            // Without the copies, the entry is still usable until it is evicted.
+            if bytes + list_bytes > RECORD_BYTES_MAX / 2 {
+                lists.clear();
+                break;
+            }
+            lists.insert(Arc::clone(&list.uri), files);
+        }
+        if items.is_empty() && lists.is_empty() {
             return Ok(CacheNote::default());
         }
-        let mut file_bytes: u64 = items
-            .iter()
-            .flat_map(|it| &it.inputs)
-            .map(|it| it.size)
-            .sum();
+
+        let mut file_bytes: u64 = emitted().map(|file| file.size).sum();
         // All files are in the folder of the attempt, so one reference keeps them.
-        let mut kept = items.iter().find_map(|it| it.inputs.first()).cloned();
-        let mut record = codec::encode(&Record::Items(items));
+        let mut files: Vec<Blob> = emitted().take(1).cloned().collect();
+        let mut record = if lists.is_empty() {
+            codec::encode(&Record::Items(items))
+        } else {
+            codec::encode(&Record::Listed { items, lists })
+        };
         if record.len() > limits::PAYLOAD_BYTES_MAX {
-            let blobs = queue
-                .required_blobs()
-                .map_err(|_| "its items need a blob store; set QUORATE_BLOBS".to_owned())?;
-            let folder = queue.blob_folder().await.map_err(|error| error.detail)?;
-            let name = format!("{}.cache/items", prefix(&folder, lease));
-            let file = blobs
-                .put(&name, record.into())
-                .await
-                .map_err(|error| error.to_string())?;
+            if queue.required_blobs().is_err() {
+                return Err("its items need a blob store; set QUORATE_BLOBS".to_owned());
+            }
+            let file = Box::pin(queue.upload_bytes("items", record.into())).await;
+            let file = file.map_err(|error| error.detail)?;
             file_bytes += file.size;
             record = codec::encode(&Record::File(file.clone()));
-            kept = Some(file);
+            files.push(file);
         }
         Ok(CacheNote {
             items: record.into(),
-            files: Vec::from_iter(kept),
+            files,
             file_bytes,
             ..CacheNote::default()
         })
@@ -86,13 +109,51 @@ pub(in crate::agent) async fn verify(
     entry: &Completion,
     blobs: Option<&Blobs>,
 ) -> Result<Option<Vec<Item>>, BlobError> {
-    match Box::pin(read(entry, blobs)).await {
+    unless_unusable(Box::pin(check_files(entry, blobs)).await)
+}
+
+/// Returns the completion and the emitted items of an entry whose files may be gone, with each list replaced by its files. Returns
+/// `None` if they are unknown.
+pub(in crate::agent) async fn describe(
+    entry: &Completion,
+    blobs: Option<&Blobs>,
+) -> Result<Option<(Completion, Vec<Item>)>, BlobError> {
+    let Some((mut items, lists)) = unless_unusable(Box::pin(read_record(entry, blobs)).await)?
+    else {
+        return Ok(None);
+    };
+    let mut done = Completion {
+        log: None,
+        cache: None,
+        ..entry.clone()
+    };
+    let emitted = items.iter_mut().map(|item| &mut item.inputs);
+    for files in emitted.chain([&mut done.outputs]) {
+        for file in std::mem::take(files) {
+            match lists.get(&file.uri) {
+                Some(listed) => files.extend_from_slice(listed),
+                None if is_list(&file.uri) => return Ok(None),
+                None => files.push(file),
+            }
+        }
+    }
+    Ok(Some((done, items)))
+}
+
+/// Turns each error but an outage into a miss.
+pub(super) fn unless_unusable<T>(
+    read: Result<Option<T>, BlobError>,
+) -> Result<Option<T>, BlobError> {
+    match read {
         Err(error @ BlobError::Unavailable { .. }) => Err(error),
         read => Ok(read.unwrap_or_default()),
     }
 }
 
-async fn read(entry: &Completion, blobs: Option<&Blobs>) -> Result<Option<Vec<Item>>, BlobError> {
+async fn read_record(
+    entry: &Completion,
+    blobs: Option<&Blobs>,
+) -> Result<Option<(Vec<Item>, Lists)>, BlobError> {
     let mut record = match &entry.cache {
         Some(note) if !note.items.is_empty() => codec::decode::<Record>(&note.items).ok(),
         _ => Some(Record::Items(Vec::new())),
@@ -101,7 +162,18 @@ async fn read(entry: &Completion, blobs: Option<&Blobs>) -> Result<Option<Vec<It
         let bytes = blobs.get(file, RECORD_BYTES_MAX as u64).await?;
         record = codec::decode(&bytes).ok();
     }
-    let Some(Record::Items(items)) = record else {
+    Ok(match record {
+        Some(Record::Items(items)) => Some((items, Lists::new())),
+        Some(Record::Listed { items, lists }) => Some((items, lists)),
+        Some(Record::File(_)) | None => None,
+    })
+}
+
+async fn check_files(
+    entry: &Completion,
+    blobs: Option<&Blobs>,
+) -> Result<Option<Vec<Item>>, BlobError> {
+    let Some((items, _)) = read_record(entry, blobs).await? else {
         return Ok(None);
     };
     let mut files = entry.outputs.clone();

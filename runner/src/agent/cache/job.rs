@@ -8,7 +8,9 @@ use crate::agent::process::Variables;
 use crate::agent::scripts::{Script, Snapshot};
 use crate::agent::setup::Setup;
 use quorate_work_queue::Queue;
-use quorate_work_queue::machine::{CacheAction, CacheKey, CacheNote, Failure, Item, Lease, Stage};
+use quorate_work_queue::machine::{
+    Blob, CacheAction, CacheKey, CacheNote, Failure, Item, Lease, Stage,
+};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -87,7 +89,12 @@ impl KeyedJob {
     }
 
     /// Returns the note for the completion of the job.
-    pub(in crate::agent) async fn note(&self, queue: &Queue, lease: &Lease) -> CacheNote {
+    pub(in crate::agent) async fn note(
+        &self,
+        queue: &Queue,
+        lease: &Lease,
+        outputs: &[Blob],
+    ) -> CacheNote {
         let mut key = self.key.clone();
         let unchanged = self.check_unchanged().await;
         if unchanged.is_err() {
@@ -99,7 +106,7 @@ impl KeyedJob {
         }
         if let Some(recorder) = &self.recorder {
             let note = match unchanged {
-                Ok(()) => recorder.note(queue, lease).await,
+                Ok(()) => recorder.note(queue, outputs).await,
                 Err(reason) => Err(reason),
             };
             match note {

@@ -142,14 +142,25 @@ impl Recipe {
         recipe
     }
 
+    pub(super) fn hash_of(&self, part: Part) -> &str {
+        &self.0[part as usize]
+    }
+
+    /// Returns each difference from the text of another recipe: its description, the own hash, and the other one.
+    pub(super) fn differences<'a>(
+        &'a self,
+        other: &'a str,
+    ) -> impl Iterator<Item = (&'static str, &'a str, &'a str)> {
+        let parts = CHANGES.into_iter().zip(&self.0).zip(other.split('.'));
+        parts
+            .map(|((text, own), other)| (text, own.as_str(), other))
+            .filter(|(_, own, other)| own != other)
+    }
+
     /// Describes the first difference from the text of another recipe.
     pub(in crate::agent) fn change_from(&self, other: &str) -> &'static str {
-        let first = self
-            .0
-            .iter()
-            .zip(other.split('.'))
-            .position(|(own, other)| own != other);
-        CHANGES[first.unwrap_or(0)]
+        let first = self.differences(other).next();
+        first.map_or(CHANGES[0], |(text, ..)| text)
     }
 
     pub(in crate::agent) fn text(&self) -> Arc<str> {
@@ -157,16 +168,20 @@ impl Recipe {
     }
 }
 
-/// Hashes the variables of a command. The inherited `PATH`, `HOME` and `TMPDIR` only describe the host.
-fn variables(pipeline: &Name, stage: &Stage, config: &Config) -> Fields {
-    let mut all = BTreeMap::<OsString, OsString>::new();
+/// Returns the variables of a command that count. The inherited `PATH`, `HOME` and `TMPDIR` only describe the host.
+pub(super) fn keyed_variables(stage: &Stage, config: &Config) -> BTreeMap<OsString, OsString> {
+    let mut all = BTreeMap::new();
     let lang = std::env::var_os("LANG").filter(|_| stage.image.is_none());
     all.extend(lang.map(|value| (OsString::from("LANG"), value)));
     all.extend(config.env.iter().cloned());
+    all
+}
+
+fn variables(pipeline: &Name, stage: &Stage, config: &Config) -> Fields {
     let mut fields = Fields::default();
     // A value can be a secret. With this salt, the hashes do not reveal that two pipelines share it.
     fields.push(Bug::Variables, pipeline.as_str());
-    for (name, value) in all {
+    for (name, value) in keyed_variables(stage, config) {
         fields.pair(
             Bug::Variables,
             name.as_encoded_bytes(),

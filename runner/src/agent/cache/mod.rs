@@ -2,8 +2,11 @@
 //!
 //! The worker computes the key of each job, because only it knows its scripts and variables. If the cluster has an entry whose
 //! files all exist, the worker emits the recorded items again and completes the job with a reference to the entry. Otherwise the
-//! job runs, and its completion becomes the entry, unless something that the key covers has changed meanwhile.
+//! job runs, and its completion becomes the entry, unless something that the key covers has changed meanwhile. [`absent`] has the
+//! exception for files that the run does not need.
 
+pub(super) mod absent;
+pub(super) mod changes;
 pub(super) mod entry;
 mod job;
 pub(super) mod key;
@@ -11,11 +14,12 @@ pub(super) mod key;
 pub(super) use job::KeyedJob;
 
 use super::Config;
-use super::files::io_failure;
+use super::files::{io_failure, prefix};
 use super::image::{Place, engine_failure};
 use super::manifest::read_failure;
 use super::scripts::ScriptHashes;
 use crate::agent::new_item;
+use absent::AbsentFiles;
 use entry::Recorder;
 use futures::StreamExt as _;
 use key::{ItemHash, Recipe};
@@ -23,9 +27,10 @@ use quorate_core::error::{Error, Kind};
 use quorate_core::retry::Backoff;
 use quorate_core::types::Name;
 use quorate_work_queue::machine::{
-    Blob, CacheAction, CacheKey, CacheNote, Completion, Failure, Lease, RunId, StageInfo,
+    Blob, CacheAction, CacheKey, CacheLookup, CacheNote, Completion, Failure, Item, Lease, RunId,
+    StageInfo,
 };
-use quorate_work_queue::{Context, Queue};
+use quorate_work_queue::{BlobError, Context, Queue};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
@@ -43,12 +48,23 @@ struct StoredStage {
     files: BTreeMap<String, Blob>,
     recipe: Recipe,
     hashes: Arc<ScriptHashes>,
+    /// The reference to the list of the run, and that list once a job has needed it.
+    absent_list: Option<Blob>,
+    absent: tokio::sync::OnceCell<Option<AbsentFiles>>,
 }
 
 /// How a job continues.
 pub(super) enum Decision {
     Reuse(Completion),
     Run(Box<KeyedJob>),
+}
+
+/// What a job does instead of running.
+struct Hit {
+    action: CacheAction,
+    done: Completion,
+    /// The items that it emits.
+    items: Vec<Item>,
 }
 
 /// The cache for the jobs of one command or endpoint.
@@ -108,16 +124,21 @@ impl Cache {
             item: item.unwrap_or_else(|| NO_ITEM.into()),
             recipe: stage.recipe.with(&scripts, &image.content).text(),
         };
-        if has_key && !info.forced && self.replay(&key, &lease.queue, info, context).await? {
-            let note = CacheNote {
-                key,
-                action: CacheAction::Reuse,
-                ..CacheNote::default()
-            };
-            return Ok(Decision::Reuse(Completion {
-                cache: Some(Box::new(note)),
-                ..Completion::default()
-            }));
+        if has_key && !info.forced {
+            let found = self.look_up(&key, &lease.queue, info).await;
+            if let Some(hit) = Box::pin(self.hit(found, &stage, lease)).await?
+                && replay(hit.items, info, context).await
+            {
+                let note = CacheNote {
+                    key,
+                    action: hit.action,
+                    ..CacheNote::default()
+                };
+                return Ok(Decision::Reuse(Completion {
+                    cache: Some(Box::new(note)),
+                    ..hit.done
+                }));
+            }
         }
         Ok(Decision::Run(Box::new(KeyedJob {
             stage,
@@ -160,6 +181,8 @@ impl Cache {
             params,
             files: stage.stored_files.clone(),
             hashes: scripts.map_or_else(|| Arc::clone(&self.hashes), ScriptHashes::new),
+            absent_list: run.absent_files,
+            absent: tokio::sync::OnceCell::new(),
         });
         known.push_front(Arc::clone(&stage));
         known.truncate(RUNS_MAX);
@@ -190,42 +213,97 @@ impl Cache {
         Ok(Some(hash.finish()))
     }
 
-    /// Emits the items of the entry with this key. Returns false if the job has to run.
-    async fn replay(
-        &self,
-        key: &CacheKey,
-        queue: &Name,
-        info: &StageInfo,
-        context: &Context,
-    ) -> Result<bool, Failure> {
+    /// Tells a local run how much a job has added to its store.
+    pub(super) fn count_stored(&self, outputs: &[Blob], note: &CacheNote) {
+        if let Some(files) = &self.config.local_files {
+            files.count_stored(outputs.iter().map(|file| file.size).sum::<u64>() + note.file_bytes);
+        }
+    }
+
+    async fn look_up(&self, key: &CacheKey, queue: &Name, info: &StageInfo) -> CacheLookup {
         let mut backoff = Backoff::default();
-        let found = loop {
-            match self
+        loop {
+            let error = match self
                 .queue
                 .cache_entry(&info.pipeline, queue, key.clone())
                 .await
             {
-                Ok(found) => break found,
-                Err(error) => {
-                    if let Err(error) = pause(error, &mut backoff).await {
-                        tracing::warn!(%queue, %error, "cannot read the cache, so the job runs");
-                        return Ok(false);
-                    }
-                }
+                Ok(found) => return found,
+                Err(error) => error,
+            };
+            if let Err(error) = pause(error, &mut backoff).await {
+                tracing::warn!(%queue, %error, "cannot read the cache, so the job runs");
+                return CacheLookup::default();
             }
-        };
-        let Some(stored) = found.entry else {
-            return Ok(false);
-        };
-        let blobs = self.queue.required_blobs().ok();
-        let (items, emitted) = (entry::verify(&stored, blobs).await?, info.emitted as usize);
-        let Some(mut items) = items.filter(|items| items.len() >= emitted) else {
-            return Ok(false);
-        };
-        items.drain(..emitted);
-        // The cluster refuses items whose files a cleanup has just deleted. It then ignores the command's copies of the earlier ones.
-        Ok(items.is_empty() || context.emit(info.emitted, items).await.is_ok())
+        }
     }
+
+    /// Returns `None` if the job has to run. Fails only during an outage of the store.
+    async fn hit(
+        &self,
+        found: CacheLookup,
+        stage: &StoredStage,
+        lease: &Lease,
+    ) -> Result<Option<Hit>, BlobError> {
+        let blobs = self.queue.required_blobs().ok();
+        if let Some(stored) = &found.entry
+            && let Some(items) = entry::verify(stored, blobs).await?
+        {
+            return Ok(Some(Hit {
+                action: CacheAction::Reuse,
+                done: Completion::default(),
+                items,
+            }));
+        }
+        let Some(stored) = found.entry.or(found.evicted) else {
+            return Ok(None);
+        };
+        entry::unless_unusable(self.restore(&stored, stage, lease).await)
+    }
+
+    async fn restore(
+        &self,
+        stored: &Completion,
+        stage: &StoredStage,
+        lease: &Lease,
+    ) -> Result<Option<Hit>, BlobError> {
+        let (Some(list), Ok(blobs)) = (&stage.absent_list, self.queue.required_blobs()) else {
+            return Ok(None);
+        };
+        let load = || AbsentFiles::load(blobs, list);
+        let Some(absent) = stage.absent.get_or_try_init(load).await? else {
+            return Ok(None);
+        };
+        let described = entry::describe(stored, Some(blobs)).await?;
+        let Some((mut done, mut items)) =
+            described.filter(|(done, items)| absent.covers(done, items))
+        else {
+            return Ok(None);
+        };
+        let folder = self.queue.blob_folder().await.map_err(BlobError::Request)?;
+        let prefix = prefix(&folder, lease);
+        for item in &mut items {
+            let files = std::mem::take(&mut item.inputs);
+            item.inputs = absent.restore(blobs, &prefix, files).await?;
+        }
+        done.outputs = absent.restore(blobs, &prefix, done.outputs).await?;
+        Ok(Some(Hit {
+            action: CacheAction::Restore,
+            done,
+            items,
+        }))
+    }
+}
+
+/// Emits the items of an entry that earlier attempts have not emitted. Returns false if the job has to run.
+async fn replay(mut items: Vec<Item>, info: &StageInfo, context: &Context) -> bool {
+    let emitted = info.emitted as usize;
+    if items.len() < emitted {
+        return false;
+    }
+    items.drain(..emitted);
+    // The cluster refuses items whose files a cleanup has just deleted. It then ignores the command's copies of the earlier ones.
+    items.is_empty() || context.emit(info.emitted, items).await.is_ok()
 }
 
 /// Waits before a query is repeated, or returns its error if that is final.

@@ -1,8 +1,9 @@
 //! Predicts whether a worker would find one job in the cache.
 
 use super::{Forecast, Job};
-use crate::agent::cache::entry;
+use crate::agent::cache::changes::Ingredients;
 use crate::agent::cache::key::{self, ItemHash, Part, Recipe};
+use crate::agent::cache::{absent, entry};
 use crate::agent::scripts::{ScriptHashes, Scripts};
 use crate::agent::{Config, JobExecutor, pinned_digest};
 use quorate_core::error::{Code, Error};
@@ -10,6 +11,7 @@ use quorate_core::types::Name;
 use quorate_work_queue::internal::{is_value, is_value_or_command_result};
 use quorate_work_queue::machine::{CacheKey, Completion, Item, Stage};
 use quorate_work_queue::{BlobError, Queue};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::sync::Arc;
 
@@ -18,6 +20,10 @@ const NEW_INPUT: &str = "new or changed input";
 pub(super) enum Prediction {
     /// The stored completion, and the emitted items.
     Cached(Completion, Vec<Item>),
+    /// The same for an entry whose files are gone.
+    Restored(Completion, Vec<Item>),
+    /// The job runs, because the cache has its item only with another recipe. These are the own recipe and that one.
+    Changed(Box<Recipe>, Arc<str>),
     /// The reason why the job runs.
     Runs(&'static str),
 }
@@ -33,6 +39,7 @@ pub(super) struct StageLookup<'a> {
     image_reason: Option<&'static str>,
     /// The parts that only the workers know. They are assumed to be as at the last use of each item.
     unknown: Vec<Part>,
+    remade: Option<&'a BTreeSet<Arc<str>>>,
 }
 
 /// Only the workers know the digest of their image, so this compares the stage with the last run that has reached it.
@@ -90,21 +97,26 @@ impl<'a> StageLookup<'a> {
             }
         }
         let scripts = hashes.snapshot(None).await.unwrap_or_default();
-        let recipe = Recipe::new(
-            forecast.pipeline,
+        let params = key::params(stage, forecast.params);
+        let recipe = Recipe::new(forecast.pipeline, stage, &params, &config).with(&scripts, digest);
+        let ingredients = Ingredients {
+            pipeline: forecast.pipeline,
             stage,
-            &key::params(stage, forecast.params),
-            &config,
-        );
+            params: &params,
+            config: &config,
+            scripts: &scripts,
+        };
+        forecast.recipes.remember(&recipe, &ingredients);
         Self {
             queue: forecast.queue,
             pipeline: forecast.pipeline,
             stage,
             is_forced,
             // No entry has empty parts, so the first query returns the last recipe.
-            recipe: recipe.with(&scripts, digest).adopt(&unknown, ""),
+            recipe: recipe.adopt(&unknown, ""),
             image_reason,
             unknown,
+            remade: forecast.remade,
         }
     }
 
@@ -141,22 +153,33 @@ impl<'a> StageLookup<'a> {
             key.recipe = recipe.text();
             found = queue.cache_entry(self.pipeline, name, key).await?;
         }
-        let Some(stored) = found.entry else {
-            return Ok(Prediction::Runs(
-                found
-                    .other_recipe
-                    .map_or(NEW_INPUT, |other| recipe.change_from(&other)),
-            ));
-        };
         let blobs = queue.required_blobs().ok();
-        let items = entry::verify(&stored, blobs).await.map_err(unavailable)?;
-        Ok(match items {
-            Some(items) => Prediction::Cached(stored, items),
-            None if blobs.is_none() => {
-                Prediction::Runs("stored files cannot be checked without QUORATE_BLOBS")
-            }
-            None => Prediction::Runs("stored files are missing"),
-        })
+        if let Some(stored) = &found.entry
+            && let Some(items) = entry::verify(stored, blobs).await.map_err(unavailable)?
+        {
+            return Ok(Prediction::Cached(stored.clone(), items));
+        }
+        let reason = match (&found.entry, blobs) {
+            (None, _) => "its result has left the cache",
+            (_, None) => "stored files cannot be checked without QUORATE_BLOBS",
+            _ => "stored files are missing",
+        };
+        let Some(stored) = found.entry.or(found.evicted) else {
+            return Ok(match found.other_recipe {
+                Some(other) => Prediction::Changed(Box::new(recipe), other),
+                None => Prediction::Runs(NEW_INPUT),
+            });
+        };
+        if let Some(remade) = self.remade
+            && let Some((done, items)) =
+                entry::describe(&stored, blobs).await.map_err(unavailable)?
+            && absent::files_of(&done, &items).all(|file| {
+                absent::within_attempt(file).is_some() && !remade.contains(&file.sha256)
+            })
+        {
+            return Ok(Prediction::Restored(done, items));
+        }
+        Ok(Prediction::Runs(reason))
     }
 
     async fn item_hash(&self, queue: &Queue, job: &Job) -> Result<Option<Arc<str>>, BlobError> {

@@ -5,16 +5,17 @@
 
 mod lookup;
 
-use crate::agent::new_item;
+use crate::agent::cache::absent;
+use crate::agent::{KnownRecipes, new_item};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use lookup::{Prediction, StageLookup};
 use quorate_core::error::{Code, Error};
 use quorate_core::types::Name;
 use quorate_work_queue::Queue;
-use quorate_work_queue::machine::{Item, PipelineSpec, Stage, StageKind, limits};
+use quorate_work_queue::machine::{Blob, Item, PipelineSpec, Stage, StageKind, Stop, limits};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
@@ -44,6 +45,36 @@ pub struct Forecast<'a> {
     pub params: &'a BTreeMap<String, String>,
     /// The first stage that takes nothing from the cache.
     pub from: Option<&'a Name>,
+    /// If it is set, a job counts as cached although its files are gone, unless one of them has one of these hashes.
+    pub remade: Option<&'a BTreeSet<Arc<str>>>,
+    /// It learns the recipe of each stage.
+    pub recipes: &'a KnownRecipes,
+}
+
+/// What a run is predicted to do.
+#[derive(Debug, Default)]
+pub struct Outlook {
+    /// The stages with jobs.
+    pub stages: Vec<StageForecast>,
+    /// In the order of the results of a run.
+    pub results: Vec<ResultItem>,
+    /// The number of cached jobs whose files are gone, and those files by their hashes.
+    pub restored: u64,
+    pub absent: BTreeMap<Arc<str>, Blob>,
+    /// Whether a job follows one that runs, so that its key is unknown.
+    pub has_unknown_keys: bool,
+    /// The hashes of the files of the jobs that run, and of those that are cached.
+    pub read: BTreeSet<Arc<str>>,
+    pub unread: BTreeSet<Arc<str>>,
+}
+
+/// A result of a run.
+#[derive(Clone, Debug)]
+pub struct ResultItem {
+    pub stage: Name,
+    pub item: Item,
+    /// If false, a job has yet to make it, and only the labels are valid.
+    pub is_known: bool,
 }
 
 /// The predicted jobs of a stage.
@@ -59,6 +90,8 @@ pub struct StageForecast {
     pub is_exact: bool,
     /// The number of running jobs for each reason.
     pub reasons: BTreeMap<String, u64>,
+    /// What has changed for the jobs that have run before, such as "the variable TOKEN has changed".
+    pub changes: BTreeSet<String>,
 }
 
 /// An item with its path. Of an unknown item, only the labels are valid.
@@ -110,8 +143,8 @@ impl Job {
     /// Returns the items that the job passes on.
     fn products(&self, stage: &Stage, prediction: Prediction) -> Vec<Product> {
         let (items, routes) = match prediction {
-            Prediction::Runs(_) => (vec![Item::default()], None),
-            Prediction::Cached(done, emitted) => {
+            Prediction::Runs(_) | Prediction::Changed(..) => (vec![Item::default()], None),
+            Prediction::Cached(done, emitted) | Prediction::Restored(done, emitted) => {
                 let handover = *done.handover.unwrap_or_default();
                 let items = if handover.drop || stage.emits || !emitted.is_empty() {
                     emitted
@@ -151,65 +184,95 @@ fn joins_all(stage: &Stage) -> bool {
     stage.kind == StageKind::Join && stage.by.is_none()
 }
 
+/// The items on their way through the stages.
+struct Flow {
+    /// Those that wait for each stage, and the results of each.
+    waiting: Vec<Vec<Arrival>>,
+    results: Vec<Vec<Arrival>>,
+}
+
 impl Forecast<'_> {
-    /// Returns the prediction for each stage with jobs. An input file needs only its hash, and its file name as the URI.
+    /// Follows the items through all stages. An input file needs only its hash, and its file name as the URI.
     ///
     /// # Errors
     /// Fails if the cluster or the blob store is unavailable, or if a stage has more than two million items.
-    pub async fn run(&self, items: Vec<Item>) -> Result<Vec<StageForecast>, Error> {
+    pub async fn run(&self, items: &[Item]) -> Result<Outlook, Error> {
         let stages = &self.spec.stages;
-        let mut waiting: Vec<Vec<Arrival>> = vec![Vec::new(); stages.len()];
+        let mut flow = Flow {
+            waiting: vec![Vec::new(); stages.len()],
+            results: vec![Vec::new(); stages.len()],
+        };
         for (index, item) in (0_u32..).zip(items) {
             let input = Arrival {
                 path: vec![index],
-                item,
+                item: item.clone(),
                 is_known: true,
             };
-            self.hand_over(None, (input, None), &mut waiting)?;
+            self.hand_over(None, (input, None), &mut flow)?;
         }
         let forced = self.spec.stages_from(self.from);
-        let (mut runs, mut forecasts) = (vec![false; stages.len()], Vec::new());
+        let mut runs = vec![false; stages.len()];
+        let mut outlook = Outlook::default();
         for (index, stage) in stages.iter().enumerate() {
             if !stage.has_jobs() {
                 continue;
             }
-            let mut forecast = StageForecast {
-                name: stage.name.clone(),
-                run: 0,
-                cached: 0,
-                is_exact: joins_all(stage)
-                    || !self.spec.ancestors(index).iter().any(|it| runs[*it]),
-                reasons: BTreeMap::new(),
-            };
+            let follows_job = self.spec.ancestors(index).iter().any(|it| runs[*it]);
             // A worker on another host may have another build of the image.
-            forecast.is_exact &= self.images.is_some() || stage.image.is_none();
+            let knows_image = self.images.is_some() || stage.image.is_none();
+            let mut tally = Tally {
+                forecast: StageForecast {
+                    name: stage.name.clone(),
+                    run: 0,
+                    cached: 0,
+                    is_exact: knows_image && (joins_all(stage) || !follows_job),
+                    reasons: BTreeMap::new(),
+                    changes: BTreeSet::new(),
+                },
+                explained: BTreeSet::new(),
+                recipes: self.recipes,
+                outlook: &mut outlook,
+            };
             let lookup = StageLookup::new(self, stage, forced[index]).await;
-            let arrived = std::mem::take(&mut waiting[index]);
-            for product in forecast.add_items(stage, &lookup, arrived).await? {
-                self.hand_over(Some(index), product, &mut waiting)?;
+            let arrived = std::mem::take(&mut flow.waiting[index]);
+            for product in tally.add_items(stage, &lookup, arrived).await? {
+                self.hand_over(Some(index), product, &mut flow)?;
             }
+            let forecast = tally.forecast;
             runs[index] = forecast.run > 0;
-            forecasts.push(forecast);
+            outlook.stages.push(forecast);
         }
-        Ok(forecasts)
+
+        for (stage, mut results) in stages.iter().zip(flow.results) {
+            results.sort_by(|one, other| one.path.cmp(&other.path));
+            outlook
+                .results
+                .extend(results.into_iter().map(|result| ResultItem {
+                    stage: stage.name.clone(),
+                    item: result.item,
+                    is_known: result.is_known,
+                }));
+        }
+        Ok(outlook)
     }
 
     fn hand_over(
         &self,
         source: Option<usize>,
         product: Product,
-        waiting: &mut [Vec<Arrival>],
+        flow: &mut Flow,
     ) -> Result<(), Error> {
-        let (
-            Arrival {
-                path,
-                item,
-                is_known,
-            },
-            routes,
-        ) = product;
-        for (stage, path, item) in self.spec.arrivals(source, path, item, routes.as_deref()) {
-            if waiting[stage].len() >= ITEMS_MAX {
+        let (left, routes) = product;
+        let is_known = left.is_known;
+        for (stop, path, item) in
+            self.spec
+                .arrivals(source, left.path, left.item, routes.as_deref())
+        {
+            let (stage, items) = match stop {
+                Stop::Job(stage) => (stage, &mut flow.waiting[stage]),
+                Stop::Result(stage) => (stage, &mut flow.results[stage]),
+            };
+            if items.len() >= ITEMS_MAX {
                 return Err(Error::new(
                     Code::TooLarge,
                     format!(
@@ -218,7 +281,7 @@ impl Forecast<'_> {
                     ),
                 ));
             }
-            waiting[stage].push(Arrival {
+            items.push(Arrival {
                 path,
                 item,
                 is_known,
@@ -228,7 +291,16 @@ impl Forecast<'_> {
     }
 }
 
-impl StageForecast {
+/// Counts the jobs of one stage.
+struct Tally<'a> {
+    forecast: StageForecast,
+    /// The earlier recipes whose differences the forecast has.
+    explained: BTreeSet<Arc<str>>,
+    recipes: &'a KnownRecipes,
+    outlook: &'a mut Outlook,
+}
+
+impl Tally<'_> {
     /// Counts the jobs for all items of a stage, and returns the items that leave it.
     async fn add_items(
         &mut self,
@@ -295,15 +367,48 @@ impl StageForecast {
             let lookups = Vec::from_iter(group.iter().map(|job| lookup.predict(job)));
             let predictions = try_join_all(lookups).await?;
             for (job, prediction) in group.iter().zip(predictions) {
-                if let Prediction::Runs(reason) = prediction {
-                    self.run += 1;
-                    *self.reasons.entry(reason.to_owned()).or_default() += 1;
-                } else {
-                    self.cached += 1;
-                }
+                self.count(job, &prediction);
                 products.extend(job.products(stage, prediction));
             }
         }
         Ok(products)
+    }
+
+    fn count(&mut self, job: &Job, prediction: &Prediction) {
+        let reason = match prediction {
+            Prediction::Cached(..) => None,
+            Prediction::Restored(done, items) => {
+                self.outlook.restored += 1;
+                for file in absent::files_of(done, items) {
+                    self.outlook
+                        .absent
+                        .insert(Arc::clone(&file.sha256), file.clone());
+                }
+                None
+            }
+            Prediction::Changed(recipe, other) => {
+                if self.explained.insert(Arc::clone(other)) {
+                    self.forecast
+                        .changes
+                        .extend(self.recipes.changes(recipe, other));
+                }
+                Some(recipe.change_from(other))
+            }
+            Prediction::Runs(reason) => Some(*reason),
+        };
+        self.outlook.has_unknown_keys |= !job.own.is_known;
+        // Only a whole entry has a list, so the files in one are never absent.
+        let items = job.combined.iter().chain([&job.own.item]);
+        let hashes = items
+            .flat_map(|item| &item.inputs)
+            .map(|file| Arc::clone(&file.sha256));
+        if let Some(reason) = reason {
+            self.forecast.run += 1;
+            *self.forecast.reasons.entry(reason.to_owned()).or_default() += 1;
+            self.outlook.read.extend(hashes);
+        } else {
+            self.forecast.cached += 1;
+            self.outlook.unread.extend(hashes);
+        }
     }
 }

@@ -2,12 +2,13 @@
 
 use super::names::ResultFile;
 use super::plan::{FilesOnDisk, Found, Plan, parents};
-use super::record::{Files, is_allowed};
-use crate::error::{Error, Result};
+use super::record::{Claim, Files, is_allowed};
+use super::scope::{Fate, Fates};
+use crate::error::{Error, ErrorKind as Kind, Result};
 use crate::event::Events;
 use crate::hashes::stamp::{Stamp, sha256_in_background};
 use crate::results::download::{self, DOWNLOADS_MAX, Staging};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use quorate_core::system::{sync_all, sync_dir};
 use quorate_work_queue::Blobs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +45,7 @@ pub(super) async fn examine<'a>(
     dir: &Path,
     wanted: &'a [ResultFile<'a>],
     recorded: &'a Files,
-    released: &'a BTreeSet<&'a str>,
+    fates: &'a Fates<'a>,
 ) -> FilesOnDisk<'a> {
     let results: BTreeSet<&str> = wanted
         .iter()
@@ -65,14 +66,14 @@ pub(super) async fn examine<'a>(
         {
             Some(Found::Missing | Found::File(..)) => Found::Missing,
             Some(Found::Unusable(reason)) => Found::Unusable(reason.clone()),
-            _ => look(dir, path, results.contains(path), recorded, released).await,
+            _ => look(dir, path, results.contains(path), recorded, fates).await,
         };
         found.insert(path, here);
     }
     FilesOnDisk {
         wanted,
         recorded,
-        released,
+        fates,
         found,
     }
 }
@@ -83,7 +84,7 @@ async fn look(
     path: &str,
     is_result: bool,
     recorded: &Files,
-    released: &BTreeSet<&str>,
+    fates: &Fates<'_>,
 ) -> Found {
     let metadata = match dir.join(path).symlink_metadata() {
         Ok(metadata) => metadata,
@@ -108,7 +109,7 @@ async fn look(
     let may_change = is_result
         || claims
             .iter()
-            .any(|claim| claim.stamp.is_none() || released.contains(claim.input.as_str()));
+            .any(|claim| claim.stamp.is_none() || fates.of(claim) == Fate::Removed);
     if !may_change {
         return Found::File(stamp, None);
     }
@@ -147,52 +148,121 @@ pub(super) struct Writer<'a> {
     pub(super) store: Option<&'a Blobs>,
 }
 
+/// What has become of a plan.
+#[derive(Default)]
+pub(super) struct Applied<'a> {
+    /// The new claims.
+    pub(super) files: Files,
+    pub(super) written: usize,
+    pub(super) removed: Vec<&'a str>,
+    /// The paths that could not be written or removed.
+    pub(super) failures: Vec<Error>,
+}
+
 impl Writer<'_> {
-    /// Returns the new claims, once all changes are durable.
-    pub(super) async fn apply(&self, plan: &Plan<'_>) -> Result<Files> {
-        plan.clear.iter().try_for_each(|path| self.remove(path))?;
-        let mut files = plan.files.clone();
+    /// Changes each path that it can, and returns once all changes are durable. Only an outage of the store ends it early.
+    pub(super) async fn apply<'p>(&self, plan: &Plan<'p>) -> Result<Applied<'p>> {
+        let mut applied = Applied {
+            files: plan.files.clone(),
+            ..Applied::default()
+        };
+        plan.clear
+            .iter()
+            .for_each(|path| self.remove(path, &mut applied));
+
         let writes: Vec<_> = plan.write.iter().map(|file| self.write(file)).collect();
-        let stamps: Vec<Stamp> = stream::iter(writes)
+        let mut writes = stream::iter(writes)
             .buffered(DOWNLOADS_MAX)
-            .try_collect()
-            .await?;
-        for (file, stamp) in plan.write.iter().zip(stamps) {
-            files.insert(file.path.clone(), vec![file.claim(Some(stamp))]);
+            .zip(stream::iter(&plan.write));
+        let mut waiting = BTreeSet::new();
+        while let Some((written, file)) = writes.next().await {
+            let claims = match written? {
+                Ok(stamp) => {
+                    applied.written += 1;
+                    vec![file.claim(Some(stamp))]
+                }
+                Err(error) => {
+                    applied.failures.push(error);
+                    waiting.insert(file.input);
+                    // The path can have the old file or the new one.
+                    [self.facts.valid_claims(&file.path), vec![file.claim(None)]].concat()
+                }
+            };
+            applied.files.insert(file.path.clone(), claims);
         }
         // This includes the files that a killed process has renamed.
-        let changed = files
-            .iter()
-            .filter(|(path, claims)| self.facts.recorded.get(*path) != Some(*claims));
-        self.sync(changed.map(|(path, _)| path.as_str()))?;
-        plan.remove.iter().try_for_each(|path| self.remove(path))?;
-        self.sync(plan.remove.iter().copied())?;
-        Ok(files)
+        let is_changed = |(path, claims): &(&String, &Vec<Claim>)| {
+            let stamps =
+                |claims: &[Claim]| claims.iter().map(|claim| claim.stamp).collect::<Vec<_>>();
+            claims.iter().all(|claim| claim.stamp.is_some())
+                && stamps(self.facts.claims(path)) != stamps(claims)
+        };
+        self.sync(
+            applied
+                .files
+                .iter()
+                .filter(is_changed)
+                .map(|(path, _)| path.as_str()),
+        )?;
+
+        for path in &plan.remove {
+            let claims = self.facts.claims(path);
+            // An input keeps its old results until it has all new ones.
+            if claims
+                .iter()
+                .any(|claim| waiting.contains(claim.input.as_str()))
+            {
+                applied.files.insert((*path).to_owned(), claims.to_vec());
+            } else {
+                self.remove(path, &mut applied);
+            }
+        }
+        self.sync(applied.removed.iter().copied())?;
+        Ok(applied)
     }
 
-    async fn write(&self, file: &ResultFile<'_>) -> Result<Stamp> {
+    /// The inner error concerns only this file.
+    async fn write(&self, file: &ResultFile<'_>) -> Result<Result<Stamp>> {
+        match self.staging.fetch(file.content, self.store).await {
+            Ok(new) => Ok(self.place(&new, file).await.inspect_err(|_| {
+                let _best_effort = fs::remove_file(&new);
+            })),
+            Err(error) if error.kind() == Kind::Temporary || error.reason().is_some() => Err(error),
+            Err(error) => Ok(Err(Error::file(&self.dir.join(&file.path), error))),
+        }
+    }
+
+    async fn place(&self, new: &Path, file: &ResultFile<'_>) -> Result<Stamp> {
         let to = self.dir.join(&file.path);
         let failed = |error: io::Error| Error::file(&to, error);
-        let new = self.staging.fetch(file.content, self.store).await?;
-        let handle = File::open(&new).map_err(failed)?;
+        let handle = File::open(new).map_err(failed)?;
         let synced = tokio::task::spawn_blocking(move || sync_all(&handle)).await;
         synced.map_err(Error::temporary)?.map_err(failed)?;
         self.check_unchanged(&file.path)?;
-        download::place(&new, &to)?;
+        download::place(new, &to)?;
         Ok(Stamp::of(&to.symlink_metadata().map_err(failed)?))
     }
 
-    /// Removes a file if there was one, and then its parents as far as they are empty.
-    fn remove(&self, path: &str) -> Result<()> {
+    /// Removes a file if there was one, and then its parents as far as they are empty. A file that stays keeps its claims.
+    fn remove<'p>(&self, path: &'p str, applied: &mut Applied<'p>) {
         if self.facts.stamp(path).is_some() {
-            self.check_unchanged(path)?;
             let file = self.dir.join(path);
-            fs::remove_file(&file).map_err(|error| Error::file(&file, error))?;
+            let remove = || {
+                fs::remove_file(&file)
+                    .map_err(|error| Error::file(&file, format!("cannot remove it: {error}")))
+            };
+            if let Err(error) = self.check_unchanged(path).and_then(|()| remove()) {
+                applied.failures.push(error);
+                applied
+                    .files
+                    .insert(path.to_owned(), self.facts.claims(path).to_vec());
+                return;
+            }
+            applied.removed.push(path);
         }
         for parent in parents(path).rev() {
             let _if_empty = fs::remove_dir(self.dir.join(parent));
         }
-        Ok(())
     }
 
     /// Fails if a path has changed since the plan was made. The downloads can take hours.

@@ -5,148 +5,167 @@
 //! its end. After a kill at any point, the next update therefore recognizes each file, whatever its own results are.
 
 mod disk;
+mod locate;
+mod mounts;
 mod names;
+mod owner;
 mod plan;
 mod record;
 mod root;
+mod scope;
 mod summary;
 #[cfg(test)]
 mod tests;
 
-use super::{RunResults, WrittenFile};
+use super::{InputFiles, Prune, Removals, RunResults, WrittenFile};
+use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::event::Events;
+use crate::hashes::KnownFile;
 use crate::hashes::stamp::sha256_in_background;
-use crate::inputs::paths::common_dir;
 use crate::results::download::{self, Content, Staging};
-use names::{Origin, ResultFile};
+use names::ResultFile;
+use quorate_core::lock;
 use quorate_core::text::hex;
-use quorate_work_queue::{Blobs, Item, ItemView, Name, RunState};
-use record::{NO_INPUT, Record, Source};
-use root::{Root, absolute};
+use quorate_work_queue::{Blobs, Name};
+use record::{NO_INPUT, Record};
+use scope::Scope;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Mutex;
+use summary::Summary;
 
 /// The results of one pipeline in a directory.
-pub(super) struct Directory<'a> {
+pub(crate) struct Directory<'a> {
     pub(super) path: &'a Path,
-    pub(super) pipeline: &'a Name,
-    pub(super) prunes: bool,
-    /// The root that the arguments of the run imply, if they are known.
-    pub(super) root: Option<&'a Path>,
-    /// The absolute paths of the input files of the run, if they are known.
-    pub(super) inputs: Option<&'a [PathBuf]>,
+    pub(super) definition: &'a Definition,
+    pub(super) prune: Prune,
+    /// The input files of the run, if they are known.
+    pub(super) inputs: Option<&'a InputFiles>,
+    pub(super) history: &'a History,
     pub(super) events: &'a Events,
 }
 
-/// The part of the directory that a run brings up to date.
-struct Scope {
-    root: Option<Root>,
-    /// The inputs of the run.
-    sources: BTreeSet<Source>,
-    /// Whether the run has all its results.
-    is_complete: bool,
+/// What a command remembers between its updates of the directory.
+#[derive(Default)]
+pub(crate) struct History {
+    /// See [`Scope::earlier_runs`].
+    earlier_runs: Option<BTreeSet<u64>>,
+    /// The paths that [`Directory::write_early`] has written.
+    written_early: Mutex<BTreeSet<String>>,
 }
 
 impl Directory<'_> {
-    /// Fails if the record is damaged, or does not fit the inputs.
-    pub(super) fn check(&self) -> Result<()> {
-        self.find_root(&Record::read(self.path, self.pipeline)?, &[])
-            .map(drop)
+    /// Fails if the record is damaged, or does not fit the inputs. Otherwise, it begins the history of a command that starts a run.
+    pub(super) fn check(&self) -> Result<History> {
+        let mut record = self.read_record(None)?;
+        self.scope_of_inputs(&mut record, &[])?;
+        let runs = record
+            .claims()
+            .filter_map(|claim| Some(claim.maker.as_ref()?.run_ms));
+        Ok(History {
+            earlier_runs: Some(runs.collect()),
+            written_early: Mutex::default(),
+        })
+    }
+
+    /// Returns each recorded file with its stage, if that is known. The files may have changed since.
+    pub(crate) fn recorded_files(&self) -> Result<Vec<(KnownFile, Option<Name>)>> {
+        let dir = std::path::absolute(self.path).map_err(|error| Error::file(self.path, error))?;
+        let mut files = Vec::new();
+        for (path, claims) in self.read_record(None)?.files {
+            for claim in claims {
+                let file = KnownFile {
+                    path: dir.join(&path),
+                    stamp: claim.stamp,
+                    sha256: claim.sha256.into(),
+                };
+                files.push((file, claim.maker.map(|maker| maker.stage)));
+            }
+        }
+        Ok(files)
     }
 
     /// Writes the results, and returns each file that they have.
     pub(super) async fn update(&self, run: &RunResults) -> Result<Vec<WrittenFile>> {
         download::create_dir(self.path)?;
         let _lock = disk::lock(self.path, self.events).await?;
-        let record = Record::read(self.path, self.pipeline)?;
-        let (scope, origins) = self.scope(&record, run)?;
-        let wanted = names::wanted(&run.items, &run.files, &origins);
+        let mut record = self.read_record(run.id)?;
+        let (scope, origins) = self.scope(&mut record, run)?;
+        let wanted = names::wanted(&run.items, &run.files, &origins, &scope);
         if record.files.is_empty() {
             // The pipeline may have written here before it had an edition.
             let own = BTreeSet::from_iter(wanted.iter().map(|it| Path::new(&it.path)));
             crate::results::warnings::of_other_runs(self.path, &own, false, self.events);
         }
+        if self.inputs.is_some() || record.owner.is_none() {
+            record.owner = self.owner()?.or(record.owner);
+        }
+        record.run = run.id;
         self.write(&record, &scope, wanted, run.store.as_ref())
             .await
     }
 
-    /// Returns the recorded root, or else that of the run, unless it has no input files.
-    fn find_root(&self, record: &Record, items: &[ItemView]) -> Result<Option<Root>> {
-        let current =
-            std::env::current_dir().map_err(|error| Error::file(Path::new("."), error))?;
-        let current = absolute(&current, Path::new(""));
-        let results = absolute(&current, self.path);
-        let labels = |key: &'static str| {
-            items
-                .iter()
-                .filter_map(move |it| it.item.label(key))
-                .map(Path::new)
-        };
-        let inputs = match self.inputs {
-            Some(inputs) if !inputs.is_empty() => {
-                Vec::from_iter(inputs.iter().map(PathBuf::as_path))
+    /// Writes the files of a run in progress whose paths do not depend on later results. It removes nothing.
+    pub(super) async fn write_early(&self, run: &RunResults) -> Result<()> {
+        download::create_dir(self.path)?;
+        let _lock = disk::lock(self.path, self.events).await?;
+        let mut record = self.read_record(run.id)?;
+        let (mut scope, origins) = self.scope(&mut record, run)?;
+        scope.is_complete = false;
+        let mut wanted = names::wanted(&run.items, &run.files, &origins, &scope);
+        wanted.retain(|file| file.input != NO_INPUT && matches!(file.content, Content::File(_)));
+        for file in &wanted {
+            let mut claims = record.files.get(&file.path).into_iter().flatten();
+            if !claims
+                .any(|claim| known_hash(file.content).is_some_and(|hash| hash == claim.sha256))
+            {
+                lock(&self.history.written_early).insert(file.path.clone());
             }
-            _ => Vec::from_iter(labels(Item::INPUT)),
-        };
-        let root = match record.root.as_ref().filter(|_| !record.files.is_empty()) {
-            Some(root) if self.inputs.is_some() => root.locate(&results, &current, &inputs)?,
-            Some(root) => root.locate_labels(&results, &current, &inputs)?,
-            None if inputs.is_empty() => return Ok(None),
-            None => {
-                let inputs = match self.root.or_else(|| labels(Item::INPUT_ROOT).next()) {
-                    Some(root) => absolute(&current, root),
-                    None => common_dir(inputs.iter().map(|it| absolute(&current, it))),
-                };
-                Root {
-                    inputs,
-                    results,
-                    current,
-                }
-            }
-        };
-        if self.prunes {
-            root.check_prunable(&inputs)?;
         }
-        Ok(Some(root))
+        record.owner = self.owner()?.or(record.owner);
+        self.write(&record, &scope, wanted, run.store.as_ref())
+            .await
+            .map(drop)
     }
 
-    /// Also returns the origin of each result.
-    fn scope(&self, record: &Record, run: &RunResults) -> Result<(Scope, Vec<Origin>)> {
-        let root = self.find_root(record, &run.items)?;
-        let (mut sources, mut origins) = (BTreeSet::new(), Vec::new());
-        if let (Some(root), Some(inputs)) = (&root, self.inputs) {
-            for input in inputs {
-                sources.insert(Source::File(root.name_of(input)?));
+    /// Returns the files that an update with these predicted results would remove. It changes nothing.
+    pub(super) async fn removals(&self, run: &RunResults) -> Result<Removals> {
+        let mut record = self.read_record(None)?;
+        let (scope, origins) = self.scope(&mut record, run)?;
+        let mut wanted = names::wanted(&run.items, &run.files, &origins, &scope);
+        for file in &mut wanted {
+            file.sha256 = known_hash(file.content).unwrap_or_default();
+        }
+        let fates = scope.fates(&record);
+        let facts = disk::examine(self.path, &wanted, &record.files, &fates).await;
+        let plan = facts.plan();
+
+        let unknown = run
+            .items
+            .iter()
+            .zip(&origins)
+            .filter(|(result, _)| !result.is_known);
+        let unknown: BTreeSet<&str> = unknown.map(|(_, origin)| origin.input()).collect();
+        let mut removals = Removals::default();
+        for path in plan
+            .clear
+            .iter()
+            .chain(&plan.remove)
+            .filter(|path| facts.stamp(path).is_some())
+        {
+            if facts
+                .claims(path)
+                .iter()
+                .any(|claim| unknown.contains(claim.input.as_str()))
+            {
+                removals.replaced_or_removed.push(self.path.join(path));
+            } else {
+                removals.removed.push(self.path.join(path));
             }
         }
-        let combined = names::combined_stages(&run.spec);
-        for result in &run.items {
-            origins.push(match (&root, result.item.label(Item::INPUT)) {
-                _ if combined.contains(&result.stage) => Origin::All,
-                (Some(root), Some(label)) => {
-                    let name = root.name_of(Path::new(label))?;
-                    sources.insert(Source::File(name.clone()));
-                    Origin::File(name)
-                }
-                _ => Origin::Payload,
-            });
-        }
-        let view = &run.view;
-        if sources.is_empty() || origins.contains(&Origin::Payload) {
-            sources.insert(Source::Run(view.fingerprint.unwrap_or_default()));
-        }
-        let is_complete =
-            view.state == RunState::Completed && view.stages.iter().all(|it| it.skipped == 0);
-        Ok((
-            Scope {
-                root,
-                sources,
-                is_complete,
-            },
-            origins,
-        ))
+        Ok(removals)
     }
 
     async fn write(
@@ -156,26 +175,19 @@ impl Directory<'_> {
         mut wanted: Vec<ResultFile<'_>>,
         store: Option<&Blobs>,
     ) -> Result<Vec<WrittenFile>> {
-        let (dir, staging) = (self.path, &Staging::create(self.path)?);
+        let dir = self.path;
+        let staging = &Staging::create(dir)?;
+        let fates = scope.fates(old);
+        let results = wanted.len();
+        wanted.retain(|file| !fates.is_overtaken(file, old));
         for file in &mut wanted {
             file.sha256 = hash(file.content, staging, store).await?;
         }
-        let claimed = BTreeSet::from_iter(old.files.values().flatten().map(|it| it.input.as_str()));
-        let covered = |prunes: bool| {
-            BTreeSet::from_iter(
-                claimed
-                    .iter()
-                    .copied()
-                    .filter(|it| scope.covers(old, it, prunes)),
-            )
-        };
-        let released = match scope.is_complete {
-            true => covered(self.prunes),
-            false => BTreeSet::new(),
-        };
-        let facts = disk::examine(dir, &wanted, &old.files, &released).await;
+        let facts = disk::examine(dir, &wanted, &old.files, &fates).await;
         let plan = facts.plan();
-        let mut new = Record::new(scope.root.clone(), old.files.clone(), old.sources.clone());
+
+        let mut new = old.clone();
+        new.root.clone_from(&scope.root);
         let adds_sources = wanted.iter().any(|it| it.input == NO_INPUT);
         if adds_sources {
             new.sources.extend(scope.sources.iter().cloned());
@@ -186,7 +198,7 @@ impl Directory<'_> {
                 claims.push(file.claim(None));
                 new.files.insert(file.path.clone(), claims);
             }
-            new.write(dir, self.pipeline, staging).await?;
+            new.write(dir, staging).await?;
         }
         let writer = disk::Writer {
             dir,
@@ -194,20 +206,31 @@ impl Directory<'_> {
             staging,
             store,
         };
-        new.files = writer.apply(&plan).await?;
-        if plan.blocked.is_empty() && !plan.kept.contains(&NO_INPUT) {
+        let mut applied = writer.apply(&plan).await?;
+        new.files = std::mem::take(&mut applied.files);
+        let keeps_whole = plan.kept.iter().any(|(_, claim)| claim.input == NO_INPUT);
+        if plan.blocked.is_empty() && applied.failures.is_empty() && !keeps_whole {
             new.sources
                 .retain(|it| adds_sources && scope.sources.contains(it));
         }
-        if !plan.write.is_empty() || new != *old {
-            new.write(dir, self.pipeline, staging).await?;
-        }
+        new.write(dir, staging).await?;
+
+        let early = lock(&self.history.written_early);
+        let summary = Summary {
+            dir,
+            plan: &plan,
+            applied: &applied,
+            fates: &fates,
+            written_early: plan
+                .unchanged
+                .iter()
+                .filter(|file| early.contains(&file.path))
+                .count(),
+            overtaken: results - wanted.len(),
+        };
         // The results of an incomplete run do not reveal all its inputs.
-        let is_unknown =
-            |input: &str| !scope.is_complete && (self.inputs.is_none() || input == NO_INPUT);
-        let own = covered(false);
-        summary::report(dir, &facts, &plan, self.events, |it| {
-            is_unknown(it) || own.contains(it)
+        summary.report(self.events, |input| {
+            !scope.is_complete && (self.inputs.is_none() || input == NO_INPUT)
         })?;
         let written = wanted.iter().map(|file| WrittenFile {
             path: dir.join(&file.path),
@@ -217,32 +240,20 @@ impl Directory<'_> {
     }
 }
 
-impl Scope {
-    /// Whether the run supersedes the recorded results of an input. For those of a whole run, it must cover all inputs of that run.
-    fn covers(&self, record: &Record, input: &str, prunes: bool) -> bool {
-        let is_absent = |source: &Source| match source {
-            Source::File(name) => self.root.as_ref().is_some_and(|it| it.is_absent(name)),
-            Source::Run(_) => true,
-        };
-        let covers =
-            |source: &Source| self.sources.contains(source) || (prunes && is_absent(source));
-        match input {
-            NO_INPUT => record.sources.iter().all(covers),
-            name => covers(&Source::File(name.to_owned())),
-        }
+/// Returns `None` for a reference from a user that lacks its hash.
+fn known_hash(content: Content<'_>) -> Option<String> {
+    match content {
+        Content::Result(bytes) => Some(hex(&Sha256::digest(bytes))),
+        Content::File(file) => (!file.sha256.is_empty()).then(|| file.sha256.to_string()),
     }
 }
 
 async fn hash(content: Content<'_>, staging: &Staging, store: Option<&Blobs>) -> Result<String> {
-    match content {
-        Content::Result(bytes) => Ok(hex(&Sha256::digest(bytes))),
-        Content::File(file) if !file.sha256.is_empty() => Ok(file.sha256.to_string()),
-        // A reference from a user may lack the hash.
-        Content::File(_) => {
-            let path = staging.fetch(content, store).await?;
-            let hash = sha256_in_background(&path).await;
-            let hash = hash.and_then(|hash| std::fs::remove_file(&path).map(|()| hash));
-            hash.map_err(|error| Error::file(&path, error))
-        }
+    if let Some(hash) = known_hash(content) {
+        return Ok(hash);
     }
+    let path = staging.fetch(content, store).await?;
+    let hash = sha256_in_background(&path).await;
+    let hash = hash.and_then(|hash| std::fs::remove_file(&path).map(|()| hash));
+    hash.map_err(|error| Error::file(&path, error))
 }

@@ -1,9 +1,11 @@
 //! Chooses the path of each file and payload among the results of a run.
 
-use super::record::NO_INPUT;
+use super::record::{Maker, NO_INPUT};
+use super::scope::Scope;
+use crate::agent::ResultItem;
 use crate::results::download::{self, Content};
 use crate::results::download::{payload_name, payload_of};
-use quorate_work_queue::{Blob, ItemView, Name, PipelineSpec};
+use quorate_work_queue::{Blob, Name, PipelineSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A file that the directory should have.
@@ -16,6 +18,7 @@ pub(super) struct ResultFile<'a> {
     pub(super) content: Content<'a>,
     /// Empty until it is known.
     pub(super) sha256: String,
+    pub(super) maker: Maker,
 }
 
 /// Where a result comes from.
@@ -27,6 +30,16 @@ pub(super) enum Origin {
     Payload,
     /// All inputs of the run.
     All,
+}
+
+impl Origin {
+    /// Returns the input that the claims on its files have.
+    pub(super) fn input(&self) -> &str {
+        match self {
+            Self::File(name) => name,
+            Self::Payload | Self::All => NO_INPUT,
+        }
+    }
 }
 
 /// Returns the stages that combine all inputs, and the later ones.
@@ -43,12 +56,13 @@ pub(super) fn combined_stages(spec: &PipelineSpec) -> BTreeSet<&Name> {
 
 /// Names the payload and the files of each item.
 pub(super) fn wanted<'a>(
-    items: &'a [ItemView],
+    items: &'a [ResultItem],
     files: &'a [Vec<Blob>],
     origins: &'a [Origin],
+    scope: &Scope,
 ) -> Vec<ResultFile<'a>> {
     let mut wanted = Vec::new();
-    for (index, ((ItemView { item, .. }, files), origin)) in
+    for (index, ((ResultItem { stage, item, .. }, files), origin)) in
         (0..).zip(items.iter().zip(files).zip(origins))
     {
         let suffix = payload_name(item);
@@ -67,6 +81,11 @@ pub(super) fn wanted<'a>(
             index,
             content,
             sha256: String::new(),
+            maker: Maker {
+                stage: stage.clone(),
+                params: scope.params.clone(),
+                run_ms: scope.run_ms,
+            },
         }));
     }
     number_payloads(&mut wanted);

@@ -2,6 +2,7 @@
 
 use super::names::ResultFile;
 use super::record::{Claim, Files, NO_INPUT, is_allowed};
+use super::scope::{Fate, Fates};
 use crate::hashes::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +23,7 @@ pub(super) enum Found {
 pub(super) struct FilesOnDisk<'a> {
     pub(super) wanted: &'a [ResultFile<'a>],
     pub(super) recorded: &'a Files,
-    /// The inputs whose files are removed unless they are wanted.
-    pub(super) released: &'a BTreeSet<&'a str>,
+    pub(super) fates: &'a Fates<'a>,
     /// The wanted and the recorded paths, and their parents.
     pub(super) found: BTreeMap<&'a str, Found>,
 }
@@ -40,8 +40,8 @@ pub(super) struct Plan<'a> {
     pub(super) blocked: BTreeMap<&'a str, String>,
     /// The former results that stay because they were edited.
     pub(super) edited: Vec<&'a str>,
-    /// For each other result that stays, its input.
-    pub(super) kept: Vec<&'a str>,
+    /// The other results that stay.
+    pub(super) kept: Vec<(&'a str, &'a Claim)>,
     /// The claims afterwards, without those on the written files.
     pub(super) files: Files,
 }
@@ -66,6 +66,7 @@ impl ResultFile<'_> {
             sha256: self.sha256.clone(),
             stamp,
             is_foreign: false,
+            maker: Some(self.maker.clone()),
         }
     }
 }
@@ -120,7 +121,7 @@ impl<'a> FilesOnDisk<'a> {
         }
     }
 
-    fn claims(&self, path: &str) -> &'a [Claim] {
+    pub(super) fn claims(&self, path: &str) -> &'a [Claim] {
         self.recorded
             .get(path)
             .map(Vec::as_slice)
@@ -176,9 +177,7 @@ impl<'a> FilesOnDisk<'a> {
             Found::File(stamp, Some(sha256)) if *sha256 == file.sha256 => {
                 let mut claims = self.valid_claims(path);
                 let is_foreign = claims.iter().all(|it| it.is_foreign);
-                claims.retain(|it| {
-                    it.input != file.input && !self.released.contains(it.input.as_str())
-                });
+                claims.retain(|it| it.input != file.input && self.fates.of(it) == Fate::Stays);
                 claims.push(Claim {
                     is_foreign,
                     ..file.claim(Some(*stamp))
@@ -222,21 +221,32 @@ impl<'a> FilesOnDisk<'a> {
                 "{path} was not written by this pipeline; move it away or delete it"
             ));
         }
-        let mut inputs = claims.iter().map(|it| it.input.as_str());
-        match inputs.find(|it| Some(*it) != successor && !self.released.contains(it)) {
-            None => Ok(()),
-            Some(input) => Err(format!(
-                "{path} is a result of {}; move it away, or use --prune if that input is deleted",
-                describe(input)
-            )),
+        for claim in claims
+            .iter()
+            .filter(|claim| Some(claim.input.as_str()) != successor)
+        {
+            let input = describe(&claim.input);
+            match self.fates.of(claim) {
+                Fate::Stays => {
+                    return Err(format!(
+                        "{path} is a result of {input}; move it away, or use --prune if that input is deleted"
+                    ));
+                }
+                Fate::Old if successor.is_none() => {
+                    return Err(format!(
+                        "{path} is an old result of {input}; move it away, or use --prune"
+                    ));
+                }
+                Fate::Old | Fate::Removed => {}
+            }
         }
+        Ok(())
     }
 
     /// Decides about a recorded path that is not wanted.
     fn plan_former(&self, path: &'a str, waiting: &BTreeSet<&str>, plan: &mut Plan<'a>) {
-        let stays = |it: &Claim| {
-            !self.released.contains(it.input.as_str()) || waiting.contains(it.input.as_str())
-        };
+        let stays =
+            |it: &Claim| self.fates.of(it) != Fate::Removed || waiting.contains(it.input.as_str());
         let (claims, mut valid) = (self.claims(path), self.valid_claims(path));
         let remaining = match self.at(path) {
             Found::Missing | Found::Dir | Found::RecordedDir => {
@@ -263,7 +273,7 @@ impl<'a> FilesOnDisk<'a> {
             .iter()
             .find(|old| remaining.iter().any(|it| it.input == old.input))
         {
-            plan.kept.push(&claim.input);
+            plan.kept.push((path, claim));
             plan.files.insert(path.to_owned(), remaining);
         }
     }

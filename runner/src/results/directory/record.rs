@@ -1,11 +1,12 @@
 //! The hidden file that lists what one pipeline has written to a directory.
 
+use super::owner::Owner;
 use super::root::Root;
 use crate::error::{Error, Result};
 use crate::hashes::stamp::Stamp;
 use crate::results::download::{Content, Staging};
 use quorate_core::system::{sync_all, sync_dir};
-use quorate_work_queue::Name;
+use quorate_work_queue::{Name, RunId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -32,6 +33,18 @@ pub(super) struct Record {
     pub(super) files: Files,
     /// The inputs of the runs from which the files with [`NO_INPUT`] come.
     pub(super) sources: BTreeSet<Source>,
+    /// The file of the pipeline. Version 0.1.2 has neither this field nor the later ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) owner: Option<Owner>,
+    /// The run of the last update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) run: Option<RunId>,
+    /// The directories below the root on which a disk with inputs was mounted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) mounts: BTreeSet<String>,
+    /// Where the record is stored.
+    #[serde(skip)]
+    path: PathBuf,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -53,6 +66,19 @@ pub(super) struct Claim {
     pub(super) stamp: Option<Stamp>,
     /// Whether the file was already there. It is then never replaced or removed.
     pub(super) is_foreign: bool,
+    /// Absent if version 0.1.2 has written the claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) maker: Option<Maker>,
+}
+
+/// The work from which a file comes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Maker {
+    pub(super) stage: Name,
+    /// A hash of the values of all parameters.
+    pub(super) params: String,
+    /// When the last run that had this file was started or asked for again, by the clock of its cluster.
+    pub(super) run_ms: u64,
 }
 
 /// Whether a path stays below its directory, and is the only spelling of its file.
@@ -65,31 +91,83 @@ pub(super) fn is_allowed(path: &str) -> bool {
     is_plain(path) && !path.starts_with(".quorate-")
 }
 
-fn path(dir: &Path, pipeline: &Name) -> PathBuf {
-    dir.join(format!(".quorate-results-{pipeline}.json"))
-}
+/// Begins the name of each record. The name of the pipeline follows, and `~NUMBER` for a further pipeline with that name.
+const PREFIX: &str = ".quorate-results-";
+const SUFFIX: &str = ".json";
 
 impl Record {
-    pub(super) fn new(root: Option<Root>, files: Files, sources: BTreeSet<Source>) -> Self {
+    /// Returns an empty record that is not stored yet, and has another path than all `others`.
+    pub(super) fn new(dir: &Path, pipeline: &Name, others: &[Self]) -> Self {
+        let mut path = dir.join(format!("{PREFIX}{pipeline}{SUFFIX}"));
+        let mut number = 1;
+        while others.iter().any(|other| other.path == path) {
+            number += 1;
+            path = dir.join(format!("{PREFIX}{pipeline}~{number}{SUFFIX}"));
+        }
         Self {
             version: VERSION,
-            root,
-            files,
-            sources,
+            root: None,
+            files: Files::new(),
+            sources: BTreeSet::new(),
+            owner: None,
+            run: None,
+            mounts: BTreeSet::new(),
+            path,
         }
     }
 
-    /// Returns an empty record if there is none.
-    pub(super) fn read(dir: &Path, pipeline: &Name) -> Result<Self> {
-        let path = path(dir, pipeline);
-        let bytes = match path.symlink_metadata() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Self::new(None, Files::new(), BTreeSet::new()));
+    /// Returns the records of all pipelines with this name, in the order of their paths.
+    pub(super) fn read_all(dir: &Path, pipeline: &Name) -> Result<Vec<Self>> {
+        let entries = match dir.read_dir() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(|error| Error::file(dir, error))?,
+        };
+        let mut paths = BTreeSet::new();
+        for entry in entries {
+            let name = entry.map_err(|error| Error::file(dir, error))?.file_name();
+            let stem = name
+                .to_str()
+                .and_then(|name| name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX));
+            if stem.and_then(|stem| stem.split('~').next()) == Some(pipeline.as_str()) {
+                paths.insert(dir.join(name));
             }
+        }
+        paths.into_iter().map(Self::read).collect()
+    }
+
+    fn read(path: PathBuf) -> Result<Self> {
+        let bytes = match path.symlink_metadata() {
             Ok(found) if !found.is_file() || found.len() > BYTES_MAX => Vec::new(),
             _ => fs::read(&path).map_err(|error| Error::file(&path, error))?,
         };
-        Self::parse(&bytes).map_err(|reason| Error::file(&path, reason))
+        let record = Self::parse(&bytes).map_err(|reason| Error::file(&path, reason))?;
+        Ok(Self { path, ..record })
+    }
+
+    pub(super) fn claims(&self) -> impl Iterator<Item = &Claim> {
+        self.files.values().flatten()
+    }
+
+    /// Returns the input files that have results.
+    pub(super) fn inputs(&self) -> BTreeSet<&str> {
+        let inputs = self.claims().map(|claim| claim.input.as_str());
+        inputs.filter(|input| *input != NO_INPUT).collect()
+    }
+
+    /// Changes the names of the inputs for a higher root, below which the old one has this path.
+    pub(super) fn raise_root(&mut self, old_root: &str) {
+        let raised = |name: &str| format!("{old_root}/{name}");
+        for claim in self.files.values_mut().flatten() {
+            if claim.input != NO_INPUT {
+                claim.input = raised(&claim.input);
+            }
+        }
+        let sources = self.sources.iter().map(|source| match source {
+            Source::File(name) => Source::File(raised(name)),
+            Source::Run(_) => source.clone(),
+        });
+        self.sources = sources.collect();
+        self.mounts = self.mounts.iter().map(|dir| raised(dir)).collect();
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
@@ -114,9 +192,9 @@ impl Record {
     }
 
     /// Replaces the stored record in one durable step.
-    pub(super) async fn write(&self, dir: &Path, pipeline: &Name, staging: &Staging) -> Result<()> {
-        let path = path(dir, pipeline);
-        let bytes = serde_json::to_vec(self).map_err(|error| Error::file(&path, error))?;
+    pub(super) async fn write(&self, dir: &Path, staging: &Staging) -> Result<()> {
+        let path = &self.path;
+        let bytes = serde_json::to_vec(self).map_err(|error| Error::file(path, error))?;
         if bytes.len() as u64 > BYTES_MAX {
             return Err(Error::file(
                 dir,
@@ -126,9 +204,9 @@ impl Record {
         let new = staging.fetch(Content::Result(&bytes), None).await?;
         File::open(&new)
             .and_then(|file| sync_all(&file))
-            .and_then(|()| fs::rename(&new, &path))
+            .and_then(|()| fs::rename(&new, path))
             .and_then(|()| sync_dir(dir))
-            .map_err(|error| Error::file(&path, error))
+            .map_err(|error| Error::file(path, error))
     }
 }
 

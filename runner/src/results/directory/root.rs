@@ -3,6 +3,7 @@
 use super::record::is_plain;
 use crate::error::{Error, Result};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
@@ -31,7 +32,7 @@ pub(super) fn absolute(base: &Path, path: &Path) -> PathBuf {
 }
 
 /// Returns where `path` is if it has moved together with a directory.
-fn moved(path: &Path, from: &Path, to: &Path) -> Option<PathBuf> {
+pub(super) fn moved(path: &Path, from: &Path, to: &Path) -> Option<PathBuf> {
     let mut pairs = from.ancestors().zip(to.ancestors());
     pairs.find_map(|(from, to)| Some(absolute(to, path.strip_prefix(from).ok()?)))
 }
@@ -51,7 +52,7 @@ impl Root {
         let name = name.and_then(Path::to_str).filter(|it| is_plain(it));
         name.map(str::to_owned).ok_or_else(|| {
             Error::refused(format!(
-                "the input {} is not below {}, whose results are in {}; move it there, or name another directory with --to. A pattern in quotes, such as 'in/**/*', also admits later subdirectories",
+                "the input {} is not below {}, whose results are in {}; pass a pattern in quotes that covers the earlier inputs too, such as 'in/**/*', or name another directory with --to, or delete that directory to start over",
                 input.display(),
                 self.inputs.display(),
                 self.results.display()
@@ -101,21 +102,24 @@ impl Root {
         found.map_or_else(|| self.locate(results, current, labels), Ok)
     }
 
-    /// Fails if inputs may only seem to be deleted, as on a disk that is not mounted. `inputs` are those of the run.
-    pub(super) fn check_prunable(&self, inputs: &[&Path]) -> Result<()> {
-        let has_entries = self
-            .inputs
-            .read_dir()
-            .is_ok_and(|mut it| it.next().is_some());
-        if has_entries
-            && (inputs.is_empty() || inputs.iter().any(|it| self.current.join(it).exists()))
-        {
-            return Ok(());
-        }
-        Err(Error::refused(format!(
-            "{} is missing or has no input of this run, so it does not show which inputs were deleted; mount or restore it, or omit --prune",
-            self.inputs.display()
-        )))
+    /// Returns the path of this root below a `higher` one that can replace it, as for a whole folder after a trial with one file.
+    /// The results then get new paths, so the run must have the earlier inputs. One may be missing.
+    pub(super) fn path_below(
+        &self,
+        higher: &Self,
+        recorded: &BTreeSet<&str>,
+        inputs: &[&Path],
+    ) -> Option<String> {
+        let old_root = higher.name_of(&self.inputs).ok()?;
+        let names: BTreeSet<String> = inputs
+            .iter()
+            .map(|input| higher.name_of(input).ok())
+            .collect::<Option<_>>()?;
+        let below = format!("{old_root}/");
+        let is_left_out =
+            |name: &&&str| !names.contains(&format!("{below}{name}")) && !self.is_absent(name);
+        let overlaps = names.iter().any(|name| name.starts_with(&below));
+        (overlaps && recorded.iter().filter(is_left_out).count() <= 1).then_some(old_root)
     }
 
     /// Whether an input certainly does not exist. That is unknown behind a broken link or an unreadable directory, and for a name

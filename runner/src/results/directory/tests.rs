@@ -1,8 +1,11 @@
 //! Tests sequences of updates. The word `INPUT:PATH=CONTENT` is a result, and `INPUT` alone is an input without one.
 
+use super::record::{Maker, Source};
+use super::root::Root;
 use super::*;
 use quorate_work_queue::Blob;
 use std::fs;
+use std::path::PathBuf;
 
 struct Site(tempfile::TempDir);
 
@@ -11,6 +14,10 @@ enum Mode {
     Complete,
     Held,
     Prune,
+    OtherParams,
+    OtherStage,
+    /// An input without a result has reached no filter.
+    Unfiltered,
 }
 
 impl Site {
@@ -36,6 +43,11 @@ impl Site {
             sha256: "00".into(),
             size: 1,
         };
+        let maker = Maker {
+            stage: Name::new(if mode == Mode::OtherStage { "t" } else { "s" }).unwrap(),
+            params: (mode == Mode::OtherParams).to_string(),
+            run_ms: 0,
+        };
         let (mut wanted, mut sources) = (Vec::new(), BTreeSet::new());
         for word in results.split(' ') {
             let (input, result) = word.split_once(':').unwrap_or((word, ""));
@@ -51,6 +63,7 @@ impl Site {
                     index: 0,
                     content,
                     sha256: String::new(),
+                    maker: maker.clone(),
                 });
             }
         }
@@ -60,20 +73,32 @@ impl Site {
             results: path.clone(),
             current: self.path(""),
         });
+        let places = wanted
+            .iter()
+            .map(|file| (file.input.to_owned(), maker.stage.clone()));
         let scope = Scope {
             root,
             sources,
             is_complete: mode != Mode::Held,
+            prunes: mode == Mode::Prune,
+            params: maker.params.clone(),
+            reached: places.clone().collect(),
+            renewed: places.collect(),
+            filtered: (mode != Mode::Unfiltered)
+                .then_some(maker.stage)
+                .into_iter()
+                .collect(),
+            ..Scope::default()
         };
         let directory = Directory {
             path,
-            pipeline,
-            prunes: mode == Mode::Prune,
-            root: None,
+            definition: &Definition::of(pipeline.as_str()).unwrap(),
+            prune: Prune::No,
             inputs: None,
+            history: &History::default(),
             events: &Events::ignored(),
         };
-        let record = Record::read(path, pipeline).unwrap();
+        let record = directory.read_record(None).unwrap();
         let written = Box::pin(directory.write(&record, &scope, wanted, None)).await;
         written.map(drop).map_err(|failure| failure.message())
     }
@@ -107,10 +132,15 @@ impl Site {
 
 #[tokio::test]
 async fn only_the_results_of_the_inputs_of_a_complete_run_are_removed() {
-    use Mode::{Complete, Held, Prune};
+    use Mode::{Complete, Held, OtherParams, OtherStage, Prune, Unfiltered};
     for (first, mode, second, error, expected) in [
         ("a:x=1 a:d/e/y=1 b:z=1", Complete, "a:x=2", "", "x=2 z=1"),
         ("a:x=1", Complete, "a", "", ""),
+        ("a:x=1", Unfiltered, "a", "", "x=1"),
+        ("a:x=1 a:y=1", OtherParams, "a:y=2 a:z=2", "", "x=1 y=2 z=2"),
+        ("a:x=1", OtherParams, "a", "", "x=1"),
+        ("a:x=1", OtherParams, "a:x/y=2", "old result of a", "x=1"),
+        ("a:x=1 a:y=1", OtherStage, "a:y=2", "", "x=1 y=2"),
         ("a:x=1 a:y=1", Held, "a:x=2", "", "x=2 y=1"),
         ("a:x=1", Complete, "a:x/y=2", "", "x/ x/y=2"),
         ("a:x/d/y=1 a:x/z=1", Complete, "a:x=2", "", "x=2"),
@@ -174,6 +204,22 @@ async fn edited_and_foreign_files_stay_and_deleted_ones_return() {
     assert!(error.contains("not written by this pipeline"), "{error}");
     assert_eq!(site.list(), "same=mine w=mine x=mine y=1 z=1");
     assert_eq!(stamp(), before);
+}
+
+#[tokio::test]
+async fn a_file_that_0_1_2_has_recorded_is_replaced_in_place_and_removed_only_by_prune() {
+    let site = Site::with("a:x=1 a:y=1").await;
+    let path = site.path("out/.quorate-results-p.json");
+    let maker = r#","maker":{"stage":"s","params":"false","run_ms":0}"#;
+    let record = fs::read_to_string(&path).unwrap();
+    assert!(record.contains(maker), "{record}");
+    fs::write(&path, record.replace(maker, "")).unwrap();
+    for _ in 0..2 {
+        site.run("a:x=2").await.unwrap();
+        assert_eq!(site.list(), "x=2 y=1");
+    }
+    site.update("p", Mode::Prune, "a:x=2").await.unwrap();
+    assert_eq!(site.list(), "x=2");
 }
 
 #[tokio::test]

@@ -1,0 +1,215 @@
+//! Finds the place of a run in the directory: its record, its root and its scope.
+
+use super::names::{self, Origin};
+use super::owner::Owner;
+use super::record::{Record, Source};
+use super::root::{Root, absolute};
+use super::scope::Scope;
+use super::{Directory, mounts};
+use crate::agent::ResultItem;
+use crate::error::{Error, Result};
+use crate::hashes::key;
+use crate::inputs::paths::common_dir;
+use crate::results::{Prune, RunResults};
+use quorate_work_queue::{Item, Name, PipelineSpec, RunId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+impl Directory<'_> {
+    /// Returns the absolute paths of the current directory, and of this one.
+    fn places(&self) -> Result<(PathBuf, PathBuf)> {
+        let current =
+            std::env::current_dir().map_err(|error| Error::file(Path::new("."), error))?;
+        let current = absolute(&current, Path::new(""));
+        let results = absolute(&current, self.path);
+        Ok((current, results))
+    }
+
+    /// Returns `None` if the name alone identifies the pipeline.
+    pub(super) fn owner(&self) -> Result<Option<Owner>> {
+        let definition = self.definition;
+        let Some((file, spec)) = definition
+            .naming_file
+            .as_ref()
+            .zip(definition.spec.as_ref())
+        else {
+            return Ok(None);
+        };
+        let (current, results) = self.places()?;
+        Ok(Some(Owner::new(
+            absolute(&current, file),
+            results,
+            current,
+            spec,
+        )))
+    }
+
+    /// Returns the record of the pipeline, which is empty if it has not written here yet.
+    pub(super) fn read_record(&self, run: Option<RunId>) -> Result<Record> {
+        let name = &self.definition.name;
+        let mut records = Record::read_all(self.path, name)?;
+        // A command that has not started its run can have found that of another file with the same name.
+        let is_of_run =
+            |record: &Record| self.inputs.is_none() && run.is_some() && record.run == run;
+        let index = match (records.iter().position(is_of_run), self.owner()?) {
+            (Some(index), _) => Some(index),
+            (None, Some(owner)) => owner.choose(&records),
+            (None, None) => (!records.is_empty()).then_some(0),
+        };
+        Ok(match index {
+            Some(index) => records.swap_remove(index),
+            None => Record::new(self.path, name, &records),
+        })
+    }
+
+    /// Returns the recorded root, or else that of the run, unless it has no input files. If the root has to change, so does the record.
+    pub(super) fn find_root(
+        &self,
+        record: &mut Record,
+        items: &[ResultItem],
+    ) -> Result<Option<Root>> {
+        let (current, results) = self.places()?;
+        let labels = |key: &'static str| {
+            let values = items
+                .iter()
+                .filter_map(move |result| result.item.label(key));
+            values.map(Path::new)
+        };
+        let inputs: Vec<&Path> = match self.inputs {
+            Some(inputs) if !inputs.paths.is_empty() => {
+                inputs.paths.iter().map(PathBuf::as_path).collect()
+            }
+            _ => labels(Item::INPUT).collect(),
+        };
+        let named = self.inputs.and_then(|inputs| inputs.root.as_deref());
+        let own = Root {
+            inputs: match named.or_else(|| labels(Item::INPUT_ROOT).next()) {
+                Some(root) => absolute(&current, root),
+                None => common_dir(inputs.iter().map(|input| absolute(&current, input))),
+            },
+            results: results.clone(),
+            current: current.clone(),
+        };
+        let Some(recorded) = record.root.clone().filter(|_| !record.files.is_empty()) else {
+            return Ok((!inputs.is_empty()).then_some(own));
+        };
+
+        let located = match self.inputs {
+            Some(_) => recorded.locate(&results, &current, &inputs),
+            None => recorded.locate_labels(&results, &current, &inputs),
+        };
+        let Err(failure) = located else {
+            return located.map(Some);
+        };
+        if let Some(old_root) = recorded.path_below(&own, &record.inputs(), &inputs) {
+            record.raise_root(&old_root);
+        } else if record
+            .files
+            .keys()
+            .any(|path| self.path.join(path).exists())
+        {
+            return Err(failure);
+        } else {
+            // The user has deleted all results.
+            record.files.clear();
+            record.sources.clear();
+            record.mounts.clear();
+        }
+        Ok(Some(own))
+    }
+
+    /// Returns a scope with the root and the input files. Fails if `--prune` cannot tell which inputs are deleted.
+    pub(super) fn scope_of_inputs(
+        &self,
+        record: &mut Record,
+        items: &[ResultItem],
+    ) -> Result<Scope> {
+        let mut scope = Scope {
+            root: self.find_root(record, items)?,
+            prunes: self.prune != Prune::No,
+            earlier_runs: self.history.earlier_runs.clone(),
+            ..Scope::default()
+        };
+        let Some(root) = &scope.root else {
+            return Ok(scope);
+        };
+        let paths = self
+            .inputs
+            .iter()
+            .flat_map(|inputs| &inputs.paths)
+            .map(AsRef::as_ref);
+        let labels = items
+            .iter()
+            .filter_map(|result| result.item.label(Item::INPUT));
+        for input in paths.chain(labels.map(Path::new)) {
+            scope.sources.insert(Source::File(root.name_of(input)?));
+        }
+        if self.prune == Prune::Checked {
+            mounts::check(record, root, &scope.input_files())?;
+        }
+        record.mounts = mounts::updated(&record.mounts, root, &scope.input_files());
+        Ok(scope)
+    }
+
+    /// Also returns the origin of each result.
+    pub(super) fn scope(
+        &self,
+        record: &mut Record,
+        run: &RunResults,
+    ) -> Result<(Scope, Vec<Origin>)> {
+        let mut scope = self.scope_of_inputs(record, &run.items)?;
+        let combined = names::combined_stages(&run.spec);
+        let mut origins = Vec::new();
+        for (result, files) in run.items.iter().zip(&run.files) {
+            let origin = match (&scope.root, result.item.label(Item::INPUT)) {
+                _ if combined.contains(&result.stage) => Origin::All,
+                (Some(root), Some(label)) => Origin::File(root.name_of(Path::new(label))?),
+                _ => Origin::Payload,
+            };
+            let place = (origin.input().to_owned(), result.stage.clone());
+            if !result.is_known || !files.is_empty() || !result.item.payload.is_empty() {
+                scope.renewed.insert(place.clone());
+            }
+            scope.reached.insert(place);
+            origins.push(origin);
+        }
+        if scope.sources.is_empty() || origins.contains(&Origin::Payload) {
+            scope.sources.insert(Source::Run(run.fingerprint));
+        }
+        scope.is_complete = run.is_complete;
+        scope.params = params_hash(&run.spec, &run.params);
+        scope.run_ms = run.requested_ms;
+        scope.filtered = filtered_stages(&run.spec, &run.silent_stages);
+        Ok((scope, origins))
+    }
+}
+
+/// Returns a hash of the values of all parameters in a run with these overrides. The names of the stages do not count.
+fn params_hash(spec: &PipelineSpec, overrides: &BTreeMap<String, String>) -> String {
+    let declared = spec.stages.iter().flat_map(|stage| &stage.params);
+    let values: BTreeSet<[&[u8]; 2]> = declared
+        .map(|(name, default)| {
+            [
+                name.as_bytes(),
+                overrides.get(name).unwrap_or(default).as_bytes(),
+            ]
+        })
+        .collect();
+    let parts: Vec<&[u8]> = values.into_iter().flatten().collect();
+    key("params", &parts)
+}
+
+/// Returns the stages behind a filter or a splitter, unless their items can also end in a `silent` stage.
+fn filtered_stages(spec: &PipelineSpec, silent: &BTreeSet<Name>) -> BTreeSet<Name> {
+    let mut filtered = BTreeSet::new();
+    for (index, stage) in spec.stages.iter().enumerate() {
+        let before = spec.ancestors(index).into_iter().chain([index]);
+        let way: Vec<_> = before.map(|index| &spec.stages[index]).collect();
+        if way.iter().any(|stage| stage.kind.filters_or_routes())
+            && !way.iter().any(|stage| silent.contains(&stage.name))
+        {
+            filtered.insert(stage.name.clone());
+        }
+    }
+    filtered
+}
