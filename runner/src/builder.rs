@@ -29,6 +29,7 @@ pub struct RunBuilder {
     runner: Runner,
     file: PathBuf,
     inputs: Vec<OsString>,
+    exclude: Vec<String>,
     params: BTreeMap<String, String>,
     destination: Option<Destination>,
     workers: WorkerOptions,
@@ -66,6 +67,7 @@ impl Runner {
             runner: self.clone(),
             file: file.into(),
             inputs: Vec::new(),
+            exclude: Vec::new(),
             params: BTreeMap::new(),
             destination: None,
             workers: WorkerOptions::default(),
@@ -79,6 +81,16 @@ impl RunBuilder {
     /// The name of an existing file is never taken for a pattern or a payload. A pattern follows bash, and so skips hidden files.
     pub fn inputs(mut self, inputs: impl AsRef<OsStr>) -> Self {
         self.inputs.push(inputs.as_ref().to_owned());
+        self
+    }
+
+    /// Leaves out the input files that match a pattern, and those below a directory that does. Call it as often as needed.
+    ///
+    /// A pattern without a slash, such as `*.tmp`, matches a name at any depth. One with a slash is a path from the current directory
+    /// or from the root of the inputs. The other results keep their paths. It needs edition 2.
+    pub fn exclude(mut self, pattern: impl AsRef<OsStr>) -> Self {
+        let pattern = pattern.as_ref().to_string_lossy();
+        self.exclude.push(pattern.into_owned());
         self
     }
 
@@ -182,8 +194,10 @@ impl RunBuilder {
         let definition = Definition::of_file(&self.file, name, spec.clone());
         let arguments = self.arguments()?;
         let reported = events.clone();
-        let reading =
-            tokio::task::spawn_blocking(move || inputs::read(&arguments, None, &reported));
+        let exclude = self.exclude;
+        let reading = tokio::task::spawn_blocking(move || {
+            inputs::read(&arguments, &exclude, None, &reported)
+        });
         let inputs = outcome(reading.await)?;
         let workers = match self.runner.local_dir() {
             Some(dir) => Some(LocalWorkers::new(&definition, dir, self.workers)?),

@@ -215,6 +215,7 @@ fn each_mistake_is_refused_before_a_run_starts() {
                 ErrorKind::Usage,
                 "matches no file",
             ),
+            (copy(&local).exclude("[ab]"), ErrorKind::Usage, "all inputs"),
             (copy(&local).param("crf", 28), ErrorKind::Usage, "crf"),
             (copy(&local).slots(0), ErrorKind::Usage, "from 1 to 1000"),
             (

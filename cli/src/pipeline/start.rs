@@ -32,6 +32,9 @@ pub(crate) struct Start {
     /// The items: files, patterns for files, or JSON payloads
     #[arg(value_name = "INPUT", group = "source", required_unless_present_any = ["lines", "json_lines"])]
     inputs: Vec<String>,
+    /// Leave out the files and directories with this name or path, which can have wildcards; can be repeated
+    #[arg(long, value_name = "PATTERN", conflicts_with_all = ["lines", "json_lines"])]
+    exclude: Vec<String>,
     /// One item for each line of stdin
     #[arg(long, group = "source")]
     lines: bool,
@@ -89,7 +92,7 @@ impl Start {
         let events = output.events();
         let definition = Definition::of(&self.pipeline)?;
         let items = self.items.parse()?;
-        let inputs = inputs::read(&self.inputs, self.stdin(), &events)?;
+        let inputs = inputs::read(&self.inputs, &self.exclude, self.stdin(), &events)?;
         let mut workers = None;
         if target.local {
             let options = self.workers.options()?;

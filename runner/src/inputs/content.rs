@@ -4,8 +4,8 @@ use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::hashes::{HashCache, changed, key, short_hash};
 use crate::inputs::Item as Input;
-use crate::inputs::Items;
 use crate::inputs::paths::{Here, common_dir, item_of};
+use crate::inputs::{Inputs, Items};
 use quorate_work_queue::Item;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashMap};
@@ -25,11 +25,15 @@ impl Content {
     /// Makes the items without reading a file. Each input comes with the root of its argument. The files in the directories
     /// `state` and `to` are no inputs.
     pub(crate) fn new(
-        mut inputs: Vec<(Input, PathBuf)>,
+        inputs: Inputs,
         items: &Items,
         state: &Path,
         to: Option<&Path>,
     ) -> Result<Self> {
+        let Inputs {
+            all: mut inputs,
+            excluded,
+        } = inputs;
         let here = Here::new()?;
         for file in inputs
             .iter_mut()
@@ -53,6 +57,12 @@ impl Content {
         }
         let root = common_dir(&inside);
         let shown_root = here.spell(&root, is_relative);
+        inputs.retain(|(input, _)| !excluded.contains(&input.index));
+        if inputs.is_empty() && !excluded.is_empty() {
+            return Err(Error::usage(
+                "--exclude leaves out all inputs; use a narrower pattern, or name more inputs",
+            ));
+        }
         let mut content = Self {
             items: Vec::new(),
             files: BTreeMap::new(),

@@ -1,10 +1,12 @@
 //! Reads *inputs*, which are files, lines of stdin or arguments, and makes the items of a run or the jobs of `quorate submit`.
 //!
-//! `source` reads them, `selection` finds the files of a `pattern`, `chunks` groups them, and `upload` copies their files to
-//! the blob store. `template` makes the payloads, `jobs` the jobs, and `items` the items. `content` is the hashed input of a run.
+//! `source` reads them, `selection` finds the files of a `pattern`, and `exclusion` leaves some out. `chunks` groups them, and
+//! `upload` copies their files to the blob store.
+//! `template` makes the payloads, `jobs` the jobs, and `items` the items. `content` is the hashed input of a run.
 
 pub mod chunks;
 pub(crate) mod content;
+mod exclusion;
 mod items;
 mod jobs;
 pub(crate) mod paths;
@@ -24,15 +26,25 @@ use crate::event::Events;
 use bytes::Bytes;
 use quorate_work_queue::NewJob;
 use selection::{Selection, root_of};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Reads all inputs of a run, in the order of the arguments. Each file occurs once, and comes with the root of its argument.
+/// The inputs of a run.
+pub struct Inputs {
+    /// Each input with the root of its argument. The excluded files are still here, because they count for the root of the run.
+    pub(crate) all: Vec<(Item, PathBuf)>,
+    /// The indexes of the files that the run leaves out.
+    pub(crate) excluded: HashSet<u32>,
+}
+
+/// Reads all inputs of a run, in the order of the arguments. Each file occurs once. `exclude` has the patterns of `--exclude`.
 pub fn read(
     arguments: &[String],
+    exclude: &[String],
     stdin: Option<Source>,
     events: &Events,
-) -> Result<Vec<(Item, PathBuf)>> {
+) -> Result<Inputs> {
     let payloads = |source: Source| -> Result<Vec<(Item, PathBuf)>, String> {
         let items = source.items(events)?;
         items.map(|item| Ok((item?, PathBuf::new()))).collect()
@@ -49,15 +61,26 @@ pub fn read(
             }
         }
     }
-    selection.finish().map_err(Error::usage)?;
+    let excluded_paths = exclusion::excluded_files(exclude, &inputs, events)?;
+    selection
+        .finish(|path| excluded_paths.contains(path))
+        .map_err(Error::usage)?;
     if let Some(source) = stdin {
         inputs.extend(payloads(source).map_err(Error::usage)?);
     }
+    let mut excluded = HashSet::new();
     for (index, (input, _)) in inputs.iter_mut().enumerate() {
         input.index =
             u32::try_from(index).map_err(|_| Error::usage("there are too many inputs"))?;
+        let file = input.file.as_ref();
+        if file.is_some_and(|file| excluded_paths.contains(&file.path)) {
+            excluded.insert(input.index);
+        }
     }
-    Ok(inputs)
+    Ok(Inputs {
+        all: inputs,
+        excluded,
+    })
 }
 
 /// Returns the path of the input among the labels of an item or a job.

@@ -78,7 +78,8 @@ impl Pattern {
         (has_dot || !name.starts_with('.')) && self.matches(name)
     }
 
-    fn matches(&self, text: &str) -> bool {
+    /// Whether a text matches. Wildcards match all characters.
+    pub(super) fn matches(&self, text: &str) -> bool {
         let text = Vec::from_iter(text.chars());
         // For each length, whether the tokens so far match that many characters.
         let mut matched = vec![false; text.len() + 1];

@@ -17,6 +17,8 @@ pub(crate) struct Selection<'a> {
     /// The error for an argument that names a directory or a special file. A shell passes those among the files if it expands a
     /// pattern, so it applies only if there are no files.
     skipped: Option<String>,
+    /// The absolute paths that cannot be inputs, such as broken links, with their errors. A user can still exclude them.
+    unusable: Vec<(PathBuf, String)>,
 }
 
 impl<'a> Selection<'a> {
@@ -25,6 +27,7 @@ impl<'a> Selection<'a> {
             events,
             selected: HashSet::new(),
             skipped: None,
+            unusable: Vec::new(),
         }
     }
 
@@ -41,7 +44,10 @@ impl<'a> Selection<'a> {
         };
         let mut found = Vec::new();
         for path in &paths {
-            found.extend(examine(path).map_err(|error| format!("{}: {error}", path.display()))?);
+            match examine(path) {
+                Ok(file) => found.extend(file),
+                Err(error) => found.push(self.defer(path, &*error)),
+            }
         }
         if found.is_empty() {
             let error = format!("{argument:?} matches no file{}", hint(argument, &paths));
@@ -58,8 +64,25 @@ impl<'a> Selection<'a> {
         Ok(files)
     }
 
-    /// Fails if the arguments have named only directories or special files.
-    pub(crate) fn finish(self) -> Result<(), String> {
+    /// Keeps the error of a path for [`Self::finish`], and returns an empty file in its place.
+    fn defer(&mut self, path: &Path, error: &dyn std::error::Error) -> (File, PathBuf) {
+        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let problem = format!("{}: {error}", path.display());
+        self.unusable.push((absolute.clone(), problem));
+        let file = File {
+            path: absolute.clone(),
+            size: 0,
+            blob: None,
+        };
+        (file, absolute)
+    }
+
+    /// Fails if a path that is not excluded cannot be an input, or if the arguments have named only directories or special files.
+    pub(crate) fn finish(self, is_excluded: impl Fn(&Path) -> bool) -> Result<(), String> {
+        let mut unusable = self.unusable.into_iter();
+        if let Some((_, problem)) = unusable.find(|(path, _)| !is_excluded(path)) {
+            return Err(problem);
+        }
         self.skipped
             .filter(|_| self.selected.is_empty())
             .map_or(Ok(()), Err)

@@ -115,7 +115,7 @@ fn files(patterns: &[String], events: &Events) -> Result<Vec<File>, String> {
     for pattern in patterns {
         files.extend(selection.add(pattern)?);
     }
-    selection.finish()?;
+    selection.finish(|_| false)?;
     files.sort_by(|a: &File, b| a.path.cmp(&b.path));
     Ok(files)
 }

@@ -23,7 +23,7 @@ use crate::event::Events;
 use crate::hashes::{HashCache, LocalFiles};
 use crate::inputs::content::Content;
 use crate::inputs::upload::require_store;
-use crate::inputs::{Item as Input, Items};
+use crate::inputs::{Inputs, Item as Input, Items};
 use crate::local;
 use crate::results::{Delivery, Destination, InputFiles, Removals};
 use crate::runner::Runner;
@@ -32,7 +32,7 @@ use quorate_core::error::Hint;
 use quorate_work_queue::{Blobs, Code, PipelineSpec, Queue, Run};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The number of items from which the client of a cluster learns what has changed, if it needs no plan for all of them.
 const SAMPLE_ITEMS: usize = 100;
@@ -85,12 +85,8 @@ enum RunInput {
 }
 
 impl RunRequest {
-    /// Checks the request against the definition `spec`. Each input comes with the root of its argument.
-    pub async fn validate(
-        self,
-        spec: PipelineSpec,
-        inputs: Vec<(Input, PathBuf)>,
-    ) -> Result<ValidatedRun> {
+    /// Checks the request against the definition `spec`.
+    pub async fn validate(self, spec: PipelineSpec, inputs: Inputs) -> Result<ValidatedRun> {
         self.resume.check_stage(&spec)?;
         spec.check_run(&self.params, None)?;
         stale::warn_of_undeclared_files(&spec, &self.definition.dir, self.env(), &self.events);
@@ -104,13 +100,19 @@ impl RunRequest {
         let input = if spec.is_edition_2() {
             let state = local_dir.unwrap_or(Path::new(local::DIR));
             let results = self.destination.as_ref().map(|to| to.dir.as_path());
-            RunInput::Edition2(Content::new(inputs, &self.items, state, results)?)
+            let content = Content::new(inputs, &self.items, state, results)?;
+            RunInput::Edition2(content)
+        } else if !inputs.excluded.is_empty() {
+            // Its root follows from the files that are left, so the results of the others could move.
+            return Err(Error::usage(
+                "--exclude needs edition 2; write edition = 2 at the top of the file",
+            ));
         } else if self.is_dry {
             return Err(Error::usage(
                 "--dry-run needs the cache of edition 2; write edition = 2 at the top of the file",
             ));
         } else {
-            let inputs: Vec<Input> = inputs.into_iter().map(|(input, _)| input).collect();
+            let inputs: Vec<Input> = inputs.all.into_iter().map(|(input, _)| input).collect();
             // This fills in the templates, whose mistakes must be found before the definition is stored.
             let fingerprint = edition1::fingerprint(&inputs, &self.items)?;
             RunInput::Edition1 {

@@ -4,6 +4,7 @@ mod choice;
 mod directory;
 mod docs;
 mod emit;
+mod exclude;
 mod files;
 mod library;
 mod local;
