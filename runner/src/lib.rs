@@ -5,6 +5,7 @@ mod edition1;
 mod error;
 mod event;
 mod hashes;
+mod input_time;
 mod runner;
 mod watch;
 

@@ -7,6 +7,7 @@
 use crate::edition1::Origins;
 use crate::error::{Error, Result};
 use crate::hashes::key;
+use crate::input_time;
 use crate::inputs::paths::{Here, item_of};
 use crate::inputs::pattern::PathFilter;
 use crate::inputs::source::File;
@@ -229,8 +230,12 @@ impl Watcher {
         let stored = self
             .queue
             .pipeline(self.pipeline.as_str(), Some(view.version));
-        let is_edition_2 = stored.await?.spec.is_edition_2();
-        let item = is_edition_2.then(|| self.item(entry)).transpose()?;
+        let spec = stored.await?.spec;
+        let is_edition_2 = spec.is_edition_2();
+        let mut item = is_edition_2.then(|| self.item(entry)).transpose()?;
+        if let Some(item) = item.as_mut().filter(|_| spec.keeps_times()) {
+            input_time::add(item, entry.modified)?;
+        }
         let blob = match (self.store.name_of(&url), root) {
             // The cache needs the hash.
             (Some(name), _) if is_edition_2 => {

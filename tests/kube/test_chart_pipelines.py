@@ -111,7 +111,7 @@ class PipelinesTest(unittest.TestCase):
         self.assertEqual(specs[0]["strategy"]["rollingUpdate"], {"maxSurge": 0, "maxUnavailable": "100%"})
 
     def test_a_stage_can_be_left_to_other_workers(self):
-        text = file({}, {"name": "b", "shell": None, "http": "http://localhost/"})
+        text = file({"shell": None, "bash": "x"}, {"name": "b", "shell": None, "http": "http://localhost/"})
         self.assertEqual(list(workers(films(text, stages={"a": None, "b": {"enabled": False}}))), ["a"])
 
     def test_mistakes_are_explained(self):

@@ -44,7 +44,7 @@ const WORK_QUEUE: &[&[&str]] = &[
 /// The modules of `runner/src`, in the same form.
 const RUNNER: &[&[&str]] = &[
     &["error", "event"],
-    &["hashes"],
+    &["hashes", "input_time"],
     &["agent", "inputs"],
     &["local"],
     &["runner"],

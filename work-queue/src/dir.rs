@@ -13,6 +13,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 const OPEN_DIR: OFlags = OFlags::DIRECTORY
     .union(OFlags::NOFOLLOW)
@@ -130,6 +131,29 @@ impl Dir {
         Self {
             handle: Arc::new(handle.into()),
             access: self.access,
+        }
+    }
+
+    /// Sets the modification time of this directory.
+    pub fn set_modified(&self, time: SystemTime) -> io::Result<()> {
+        self.set_time(&self.handle, time)
+    }
+
+    /// Sets the modification time of a regular file below this directory.
+    pub fn set_file_modified(&self, path: &str, time: SystemTime) -> io::Result<()> {
+        self.set_time(&self.open_file(path)?, time)
+    }
+
+    fn set_time(&self, file: &File, time: SystemTime) -> io::Result<()> {
+        match self.access {
+            // Only the owner can set a time. A worker has the capability CHOWN, but may lack FOWNER.
+            Access::User(uid, _) if file.metadata()?.uid() == uid.as_raw() => {
+                fs::fchown(file, Some(geteuid()), None)?;
+                let set = file.set_modified(time);
+                fs::fchown(file, Some(uid), None)?;
+                set
+            }
+            _ => file.set_modified(time),
         }
     }
 

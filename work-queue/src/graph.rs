@@ -7,11 +7,12 @@ const NOTED_MAX: usize = 4;
 /// Maximum number of characters of each.
 const NOTE_CHARS_MAX: usize = 40;
 
-/// Returns a short list of the options of a stage: `by`, `publish`, the defaults of its parameters, and its declared files.
+/// Returns a short list of the options of a stage: `by`, `publish`, `keep_times`, the defaults of its parameters, and its declared files.
 pub fn notes(stage: &Stage) -> String {
     let flags = [
         stage.by.map(|_| "by input"),
         stage.publish.then_some("publish"),
+        stage.keep_times.then_some("keep_times"),
     ];
     let mut notes = Vec::from_iter(flags.into_iter().flatten().map(str::to_owned));
     let params = stage.params.iter().map(|(name, it)| format!("{name}={it}"));

@@ -403,7 +403,7 @@ messages! {
     PipelineSpec = PipelineSpec { name stages retention_ms free_intermediate_files edition cache_retention_ms cache_max_bytes }
     Stage = Stage {
         name kind from queue command http label values drop_exit_code routes shards group job emits
-        publish by shell params files stored_files cache image resources
+        publish by shell params files stored_files cache image resources bash keep_times
     }
     StageResources = StageResources { cpu memory gpu }
     StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent timeout_ms }

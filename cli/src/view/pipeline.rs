@@ -53,7 +53,7 @@ fn detail(stage: &Stage, is_edition_2: bool) -> String {
     parts.extend(stage.http.iter().map(|url| format!("POST {url}")));
     let words = match &stage.command[..] {
         [_, option, script] if option == "-c" => std::slice::from_ref(script),
-        [shell @ .., script] if is_edition_2 && *shell == ["sh", "-eu", "-c"] => {
+        [shell @ .., script] if is_edition_2 && (shell == Stage::SHELL || shell == Stage::BASH) => {
             std::slice::from_ref(script)
         }
         words => words,

@@ -1639,6 +1639,12 @@ pub struct Stage {
     /// The limits of each job of a stage with an image.
     #[prost(message, optional, tag = "23")]
     pub resources: ::core::option::Option<StageResources>,
+    /// In edition 2: a script for `bash -euo pipefail`. It is stored as a `command`.
+    #[prost(string, optional, tag = "24")]
+    pub bash: ::core::option::Option<::prost::alloc::string::String>,
+    /// In edition 2: input files have the modification time in the label `quorate.input_time`. Needs machine level 4.
+    #[prost(bool, tag = "25")]
+    pub keep_times: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StageResources {

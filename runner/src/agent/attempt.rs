@@ -5,7 +5,7 @@ use super::checkpoint::{self, Checkpoints};
 use super::config::ShutdownTimes;
 use super::display::Entry;
 use super::emit::Emitter;
-use super::files::{self, Layout, io_failure};
+use super::files::{self, InputTimes, Layout, io_failure};
 use super::image::{Image, engine_failure};
 use super::process::{Process, Variables};
 use super::progress::parse::Parser;
@@ -280,7 +280,10 @@ impl<'a> Attempt<'a> {
             let folder = folder.map_err(cannot_start("cannot use the blob store"))?;
             prefix = files::prefix(&folder, self.lease);
         }
-        let input = files::fetch_inputs(blobs, &self.lease.inputs, &dir.dir)
+        let times = self
+            .keyed
+            .map_or(InputTimes::AsFetched, KeyedJob::input_times);
+        let input = files::fetch_inputs(blobs, self.lease, times, &dir.dir)
             .await
             .map_err(cannot_start("cannot fetch the inputs"))?;
         let children_from = blobs.filter(|_| self.setup.config.fetch_children);
@@ -292,10 +295,14 @@ impl<'a> Attempt<'a> {
         if let Some(stage) = &self.lease.stage
             && stage.kind.combines()
         {
-            manifest::fetch_items(self.queue, self.lease, dir, children_from)
+            manifest::fetch_items(self.queue, self.lease, times, dir, children_from)
                 .await
                 .map_err(cannot_start("cannot fetch the items"))?;
         }
+        times
+            .set_for_directories(&dir.dir)
+            .await
+            .map_err(cannot_start("cannot fetch the inputs"))?;
         if let Some(data) = &self.lease.checkpoint {
             checkpoint::restore(data, &dir.dir, blobs)
                 .await

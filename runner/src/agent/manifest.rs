@@ -1,6 +1,7 @@
 //! A *manifest* has one JSON line for each child of a batch, or each item of a pipeline, that a job combines.
 
-use super::files::{self, io_failure};
+use super::cache::key::is_keyed_label;
+use super::files::{self, FileTime, InputTimes, io_failure};
 use super::workdir::{AttemptDir, MANIFEST};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -94,7 +95,7 @@ pub(super) async fn fetch_children(
 ) -> Result<(), Failure> {
     let mut manifest = create(dir, MANIFEST)?;
     let (service, caller) = (queue.service(), with_timeout(PAGE_TIMEOUT));
-    let to = blobs.map(|blobs| (blobs, dir));
+    let to = blobs.map(|blobs| (blobs, FileTime::AsFetched, dir));
     let mut from = None;
     loop {
         let query = Query::BatchResults {
@@ -134,15 +135,17 @@ pub(super) async fn fetch_children(
 pub(super) async fn fetch_items(
     queue: &Queue,
     lease: &Lease,
+    times: InputTimes,
     dir: &AttemptDir,
     blobs: Option<&Blobs>,
 ) -> Result<(), Failure> {
     let (mut manifest, mut payloads) = (create(dir, MANIFEST)?, create(dir, dir.item)?);
-    let to = blobs.map(|blobs| (blobs, dir));
-    let mut groups = pin!(items(queue, lease).try_chunks(DOWNLOADS_MAX));
+    let mut groups = pin!(items(queue, lease, times).try_chunks(DOWNLOADS_MAX));
     while let Some(group) = groups.try_next().await.map_err(|error| error.1)? {
         let mut downloads = Vec::with_capacity(group.len());
         for (index, item) in &group {
+            let time = times.for_item(&item.labels)?;
+            let to = blobs.map(|blobs| (blobs, time, dir));
             downloads.push(list_files(queue, &item.inputs, *index, to));
         }
         for ((index, item), inputs) in group.iter().zip(try_join_all(downloads).await?) {
@@ -163,7 +166,8 @@ pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure>
             "the manifest has more than {BODY_BYTES_MAX} bytes; use a command, or a reduce stage"
         ))
     };
-    let (mut items, mut manifest) = (Box::pin(items(queue, lease)), Vec::new());
+    let mut items = Box::pin(items(queue, lease, InputTimes::AsFetched));
+    let mut manifest = Vec::new();
     while let Some((index, mut item)) = items.try_next().await? {
         if item.payload.is_empty() {
             // A payload that cannot fit is not loaded, because it could exhaust the memory of the worker.
@@ -193,15 +197,15 @@ pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure>
 fn items(
     queue: &Queue,
     lease: &Lease,
+    times: InputTimes,
 ) -> impl Stream<Item = Result<(u32, Item), Failure>> + Send + use<> {
     let items = queue.job_items(lease.job).zip(futures::stream::iter(0..));
-    let hides_root = super::stage::is_edition_2(lease);
+    let has_key = super::stage::is_edition_2(lease);
     items.map(move |(view, index)| {
         let unreadable = |error: Error| read_failure("cannot read the items", &error).uncounted();
         let mut item = view.map_err(unreadable)?.item;
-        // The key in the cache does not cover this label.
         item.labels
-            .retain(|label| !hides_root || *label.0 != *Item::INPUT_ROOT);
+            .retain(|(key, _)| !has_key || is_keyed_label(key, times));
         if item.payload_is_json {
             item.payload = files::minified(&item.payload);
         }
@@ -214,15 +218,15 @@ async fn list_files(
     queue: &Queue,
     files: &[Blob],
     index: u32,
-    to: Option<(&Blobs, &AttemptDir)>,
+    to: Option<(&Blobs, FileTime, &AttemptDir)>,
 ) -> Result<Vec<ListedFile>, Failure> {
     let files = queue.expand_files(files.to_vec()).await;
     let files = files
         .map_err(load_failure)
         .map_err(files::name_blob_setting)?;
     let mut paths = Vec::new();
-    if let Some((blobs, dir)) = to {
-        for path in files::fetch_all(blobs, &files, Some(index), &dir.dir).await? {
+    if let Some((blobs, time, dir)) = to {
+        for path in files::fetch_all(blobs, &files, Some(index), time, &dir.dir).await? {
             paths.push(dir.path().join(path).to_string_lossy().into_owned());
         }
     }

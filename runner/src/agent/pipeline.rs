@@ -218,6 +218,9 @@ fn compare(
     if own.is_some_and(|own| own.resources != stored.resources) {
         what += " with other resources";
     }
+    if own.is_some_and(|own| own.keep_times != stored.keep_times) {
+        what += &format!(" with keep_times = {}", stored.keep_times);
+    }
     if !is_same && stored.is_runnable() {
         return Err(Error::invalid(format!(
             "in version {version} of the pipeline in the cluster, stage {} runs {what} for the queue {}, but the file of this worker \

@@ -12,6 +12,9 @@ const KIND: &str = "edition2";
 /// Precedes the first forced stage.
 pub(super) const FROM: &str = "-from-";
 
+/// The fields of a stage that version 0.1.2 lacks, with their defaults. Without them, the keys of its runs stay the same.
+pub(crate) const FIELDS_AFTER_0_1_2: &str = r#","bash":null,"keep_times":false"#;
+
 /// The names and values of the variables of local workers.
 pub(crate) type Env = [(OsString, OsString)];
 
@@ -29,8 +32,9 @@ pub(crate) fn work_key(
         env_hash(&[lang.as_slice(), env].concat())
     });
     let stages: Vec<Stage> = spec.stages.iter().map(work_of).collect();
-    let json = serde_json::to_vec(&(stages, fingerprint, stamps, env)).unwrap_or_default();
-    key(KIND, &[json.as_slice()])
+    let json = serde_json::to_string(&(stages, fingerprint, stamps, env)).unwrap_or_default();
+    // The quotes in a string are escaped, so only fields match.
+    key(KIND, &[json.replace(FIELDS_AFTER_0_1_2, "").as_bytes()])
 }
 
 /// Returns the key for a run that keeps the work of old commands. No command derives it.
@@ -74,4 +78,25 @@ pub(crate) fn script_stamps(spec: &PipelineSpec, dir: &Path, env: &Env) -> Vec<V
         found.map(|metadata| Stamp::of(&metadata)).collect()
     };
     spec.stages.iter().map(stamps_of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_definition_is_hashed_as_version_0_1_2_wrote_it_unless_it_keeps_times() {
+        let released = concat!(
+            r#"[[{"name":"a","kind":"map","from":[],"queue":null,"command":["x"],"http":null,"label":null,"values":[],"#,
+            r#""drop_exit_code":null,"routes":{},"shards":null,"group":null,"job":{"priority":null,"max_attempts":null,"#,
+            r#""concurrency_key":null,"fairness_key":null,"weight":null,"requires":{},"idempotent":false,"timeout_ms":null},"#,
+            r#""emits":false,"publish":false,"by":null,"shell":null,"params":{},"files":[],"stored_files":{},"cache":null,"#,
+            r#""image":null,"resources":null}],7,[],null]"#
+        );
+        let released = key(KIND, &[released.as_bytes()]);
+        let mut spec = PipelineSpec::from_yaml("stages: [{name: a, command: [x]}]").unwrap();
+        assert_eq!(work_key(&spec, 7, &[], None), released);
+        spec.stages[0].keep_times = true;
+        assert_ne!(work_key(&spec, 7, &[], None), released);
+    }
 }

@@ -180,6 +180,7 @@ fn needs_restart(old: &PipelineView, new: &PipelineView) -> bool {
             && old.http == new.http
             && old.image == new.image
             && old.resources == new.resources
+            && old.keep_times == new.keep_times
     };
     let mut pairs = old.spec.stages.iter().zip(&new.spec.stages);
     old.spec.stages.len() != new.spec.stages.len() || !pairs.all(has_same_worker)
@@ -205,6 +206,7 @@ pub fn read(path: &Path) -> Result<(Name, PipelineSpec)> {
             stage.has_jobs()
                 && stage.command.is_empty()
                 && stage.shell.is_none()
+                && stage.bash.is_none()
                 && stage.http.is_none()
                 && stage.queue.is_none()
         });
@@ -213,7 +215,7 @@ pub fn read(path: &Path) -> Result<(Name, PipelineSpec)> {
         match unserved {
             None => Ok((name, spec)),
             Some(stage) => Err(format!(
-                "stage {stage}: no worker would know how to run it; set shell, command or http, or name the queue of its workers"
+                "stage {stage}: no worker would know how to run it; set shell, bash, command or http, or name the queue of its workers"
             )
             .into()),
         }

@@ -4,7 +4,7 @@
 //! variables or run in local images.
 
 use crate::agent;
-use crate::choice::key::{Env, env_hash};
+use crate::choice::key::{Env, FIELDS_AFTER_0_1_2, env_hash};
 use crate::choice::resume::Change;
 use crate::hashes::{is_hash, key};
 use quorate_work_queue::{PipelineSpec, RunView, Stage};
@@ -25,6 +25,7 @@ const ADDED_FIELDS: &[&str] = &[
     r#","by":null"#,
     r#","shell":null,"params":{},"files":[],"stored_files":{},"cache":null"#,
     r#","image":null,"resources":null"#,
+    FIELDS_AFTER_0_1_2,
     r#","edition":null,"cache_retention_ms":null,"cache_max_bytes":null"#,
 ];
 

@@ -3,6 +3,7 @@
 use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::hashes::{HashCache, changed, key, short_hash};
+use crate::input_time;
 use crate::inputs::Item as Input;
 use crate::inputs::paths::{Here, common_dir, item_of};
 use crate::inputs::{Inputs, Items};
@@ -82,6 +83,16 @@ impl Content {
                 .push(item_of(items, index, file, &shown_root)?);
         }
         Ok(content)
+    }
+
+    /// Labels each item with the modification time of its file.
+    pub(crate) fn add_times(&mut self) -> Result<()> {
+        for (index, (path, _)) in &self.files {
+            let modified = path.metadata().and_then(|metadata| metadata.modified());
+            let modified = modified.map_err(|_| changed(path))?;
+            input_time::add(&mut self.items[*index], modified)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn paths(&self) -> Vec<PathBuf> {

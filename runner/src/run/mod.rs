@@ -100,7 +100,10 @@ impl RunRequest {
         let input = if spec.is_edition_2() {
             let state = local_dir.unwrap_or(Path::new(local::DIR));
             let results = self.destination.as_ref().map(|to| to.dir.as_path());
-            let content = Content::new(inputs, &self.items, state, results)?;
+            let mut content = Content::new(inputs, &self.items, state, results)?;
+            if spec.keeps_times() {
+                content.add_times()?;
+            }
             RunInput::Edition2(content)
         } else if !inputs.excluded.is_empty() {
             // Its root follows from the files that are left, so the results of the others could move.

@@ -148,7 +148,7 @@ impl Planner<'_> {
 async fn takes_absent_files(queue: &Queue) -> bool {
     // A client learns the level from this request.
     let service = queue.service();
-    service.cluster().await.is_ok() && service.known_level() >= limits::OUTAGE_LEVEL
+    service.cluster().await.is_ok() && service.known_level() >= limits::ABSENT_FILES_LEVEL
 }
 
 /// Returns each file with its stand-in.

@@ -1,4 +1,4 @@
-//! Validates what edition 2 adds to pipelines: `shell`, parameters, declared files and the cache.
+//! Validates what edition 2 adds to pipelines: `shell`, `bash`, parameters, declared files and the cache.
 
 use super::field::{COUNT_MAX, at_most, blob, blobs, range, text, within};
 use crate::machine::{CacheKey, CacheNote, PipelineSpec, Stage, limits};
@@ -38,31 +38,31 @@ impl PipelineSpec {
         )
     }
 
-    /// Checks the fields of a stage that need edition 2, and turns its `shell` into a command.
+    /// Checks the fields of a stage that need edition 2, and turns its `shell` or `bash` into a command.
     pub(super) fn check_edition_of_stage(&mut self, index: usize) -> Result<(), Error> {
         let is_freed = self.free_intermediate_files && self.consumers(index).next().is_some();
         let stage = &mut self.stages[index];
         if self.edition.is_none() {
             return unset(&[
                 ("shell", stage.shell.is_some()),
+                ("bash", stage.bash.is_some()),
+                ("keep_times", stage.keep_times),
                 ("params", !stage.params.is_empty()),
                 ("files", !stage.files.is_empty()),
                 ("stored_files", !stage.stored_files.is_empty()),
                 ("cache", stage.cache.is_some()),
             ]);
         }
+        ensure!(
+            stage.shell.is_none() || stage.bash.is_none(),
+            InvalidArgument,
+            "bash: the stage also has shell; keep only one of them"
+        );
         if let Some(script) = stage.shell.take() {
-            ensure!(
-                !stage.is_runnable(),
-                InvalidArgument,
-                "shell: the stage also has command or http; keep only one of them"
-            );
-            ensure!(
-                !script.trim().is_empty() && !script.contains('\0'),
-                InvalidArgument,
-                "shell: the script is empty or contains a NUL character; write the commands of the stage"
-            );
-            stage.command = vec!["sh".into(), "-eu".into(), "-c".into(), script];
+            set_script(stage, "shell", Stage::SHELL, script)?;
+        }
+        if let Some(script) = stage.bash.take() {
+            set_script(stage, "bash", Stage::BASH, script)?;
         }
         if stage.has_jobs() {
             // An entry would keep the files that the pipeline wants to free.
@@ -123,6 +123,28 @@ impl PipelineSpec {
         }
         params(overrides)
     }
+}
+
+/// Makes the script in a field the command of its stage.
+fn set_script(
+    stage: &mut Stage,
+    field: &str,
+    interpreter: &[&str],
+    script: String,
+) -> Result<(), Error> {
+    ensure!(
+        !stage.is_runnable(),
+        InvalidArgument,
+        "{field}: the stage also has command or http; keep only one of them"
+    );
+    ensure!(
+        !script.trim().is_empty() && !script.contains('\0'),
+        InvalidArgument,
+        "{field}: the script is empty or contains a NUL character; write the commands of the stage"
+    );
+    stage.command = interpreter.iter().map(|&word| word.to_owned()).collect();
+    stage.command.push(script);
+    Ok(())
 }
 
 /// Fails if one of these fields is set.

@@ -216,6 +216,7 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
         ("by", stage.by.is_some(), kind == StageKind::Join, "a join"),
         ("params", !stage.params.is_empty(), has_jobs && stage.http.is_none(), "a stage that runs a command"),
         ("files", !stage.files.is_empty(), has_jobs && stage.http.is_none(), "a stage that runs a command"),
+        ("keep_times", stage.keep_times, has_jobs && stage.http.is_none(), "a stage that runs a command"),
         ("cache", stage.cache.is_some(), has_jobs, "a stage with jobs"),
         ("image", stage.image.is_some(), !stage.command.is_empty(), "a stage that runs a command"),
         ("resources", stage.resources.is_some(), stage.image.is_some(), "a stage with an image"),

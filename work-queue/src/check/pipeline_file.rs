@@ -63,7 +63,8 @@ struct File {
 impl File {
     fn into_spec(mut self) -> PipelineSpec {
         for FileStage(stage) in &mut self.stages {
-            if stage.image.is_none() && (stage.shell.is_some() || !stage.command.is_empty()) {
+            let has_script = stage.shell.is_some() || stage.bash.is_some();
+            if stage.image.is_none() && (has_script || !stage.command.is_empty()) {
                 stage.image.clone_from(&self.image);
             }
         }
@@ -125,6 +126,9 @@ struct StageFields {
     image: Option<String>,
     #[serde(default, deserialize_with = "resources")]
     resources: Option<StageResources>,
+    bash: Option<String>,
+    #[serde(default)]
+    keep_times: bool,
 }
 
 #[derive(Deserialize)]
@@ -266,6 +270,14 @@ mod tests {
         );
         let yaml = "stages: [{name: a, params: {a: 007, b: 1.10, c: no}}]";
         assert_eq!(values(PipelineSpec::from_yaml(yaml)), ["007", "1.10", "no"]);
+    }
+
+    #[test]
+    fn the_image_of_the_file_applies_to_each_kind_of_command() {
+        let yaml = "{image: i, stages: [{name: a, shell: x}, {name: b, bash: x}, {name: c, command: [x]}, {name: d}]}";
+        let stages = PipelineSpec::from_yaml(yaml).unwrap().stages;
+        let has_image: Vec<bool> = stages.iter().map(|stage| stage.image.is_some()).collect();
+        assert_eq!(has_image, [true, true, true, false]);
     }
 
     #[test]

@@ -123,7 +123,7 @@ impl Client {
     }
 
     /// Fails unless the server and its cluster know the members of machine level 4. One of an earlier version would ignore them,
-    /// and so redrive more jobs than were selected.
+    /// and so redrive more jobs than were selected, or store a stage without its setting.
     async fn check_outage_level(
         &self,
         caller: &RequestContext,
@@ -205,6 +205,12 @@ impl QueueService for Client {
             && let Some((limits::OUTAGE_LEVEL, feature)) = command.needed_level()
         {
             Box::pin(self.check_outage_level(caller, queue, feature)).await?;
+        }
+        if let Command::PutPipeline { spec, .. } = &command
+            && let Some(stage) = spec.stages.iter().find(|stage| stage.keep_times)
+            && let Some(queue) = &stage.queue
+        {
+            Box::pin(self.check_outage_level(caller, queue, "keep_times")).await?;
         }
         if caller.key.is_some() || !is_numbered(&command) {
             let key = caller.key.clone();

@@ -127,7 +127,7 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
         (
             vec![json!({"name": "a"})],
             "apply",
-            "set shell, command or http",
+            "set shell, bash, command or http",
         ),
         (
             vec![json!({"name": "a", "command": ["no-such-program"]})],

@@ -3,6 +3,7 @@
 use super::StoredStage;
 use super::entry::Recorder;
 use crate::agent::declared::{self, FileSet};
+use crate::agent::files::InputTimes;
 use crate::agent::image::Image;
 use crate::agent::process::Variables;
 use crate::agent::scripts::{Script, Snapshot};
@@ -29,6 +30,11 @@ impl KeyedJob {
     /// Returns the scripts that the directory of its attempt needs.
     pub(in crate::agent) async fn scripts_to_place(&self) -> Vec<Script> {
         self.stage.hashes.scripts.to_place(true).await
+    }
+
+    /// Returns the rule for the modification times of its inputs.
+    pub(in crate::agent) fn input_times(&self) -> InputTimes {
+        self.stage.times
     }
 
     /// Returns the text that marks the checkpoints which this job may use.

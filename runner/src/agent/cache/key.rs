@@ -1,6 +1,6 @@
 //! The two halves of a key in the cache. Workers and forecasts compute them with this code.
 
-use crate::agent::files::output_paths;
+use crate::agent::files::{InputTimes, output_paths};
 use crate::agent::planted::Bug;
 use crate::agent::scripts::{Lookup, Snapshot};
 use crate::agent::{Config, JobExecutor, StdoutUse};
@@ -192,13 +192,14 @@ fn variables(pipeline: &Name, stage: &Stage, config: &Config) -> Fields {
 }
 
 /// The hash of what one job receives.
-pub(in crate::agent) struct ItemHash(Fields);
+pub(in crate::agent) struct ItemHash(Fields, InputTimes);
 
 impl ItemHash {
     /// Begins with the item of the job itself. This expands its inputs, and reads those that have no hash. The job must fetch the
     /// changed references, which verifies that it receives the same contents.
     pub(in crate::agent) async fn new(
         stage: &Name,
+        times: InputTimes,
         item: &mut Item,
         blobs: Option<&Blobs>,
     ) -> Result<Self, BlobError> {
@@ -212,7 +213,7 @@ impl ItemHash {
             }
         }
         item.inputs = files;
-        let mut hash = Self(Fields::default());
+        let mut hash = Self(Fields::default(), times);
         hash.0.push(Bug::StageName, stage.as_str());
         hash.push(item);
         Ok(hash)
@@ -235,8 +236,8 @@ impl ItemHash {
         let fields = &mut self.0;
         fields.push(Bug::Payload, &item.payload[..]);
         fields.push(Bug::JsonFlag, [u8::from(item.payload_is_json)]);
-        // The root depends on the other inputs of the run, and no command receives it.
-        let mut labels = Vec::from_iter(item.labels.iter().filter(|it| *it.0 != *Item::INPUT_ROOT));
+        let mut labels = item.labels.clone();
+        labels.retain(|(key, _)| is_keyed_label(key, self.1));
         labels.sort();
         fields.push(Bug::Labels, labels.len().to_string());
         for (key, value) in labels {
@@ -254,6 +255,50 @@ impl ItemHash {
     }
 
     pub(in crate::agent) fn finish(self) -> Arc<str> {
-        self.0.finish().into()
+        marked(&self.0.finish(), self.1)
+    }
+}
+
+/// Whether the key of a job covers a label. A command receives no others.
+pub(in crate::agent) fn is_keyed_label(label: &str, times: InputTimes) -> bool {
+    match label {
+        // The root depends on the other inputs of the run.
+        Item::INPUT_ROOT => false,
+        Item::INPUT_TIME => times == InputTimes::OfOrigin,
+        _ => true,
+    }
+}
+
+/// Returns the first half of a key. With `keep_times`, it has a mark without which the cluster refuses the result.
+pub(super) fn marked(item: &str, times: InputTimes) -> Arc<str> {
+    if times == InputTimes::OfOrigin {
+        format!("{}{item}", Stage::TIMED_KEY).into()
+    } else {
+        item.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn item_key(times: InputTimes, time: &str) -> Arc<str> {
+        let mut item = Item::default();
+        item.labels.push((Item::INPUT.into(), "in/a".into()));
+        item.labels.push((Item::INPUT_TIME.into(), time.into()));
+        let stage = Name::new("a").unwrap();
+        ItemHash::new(&stage, times, &mut item, None)
+            .await
+            .unwrap()
+            .finish()
+    }
+
+    #[tokio::test]
+    async fn an_item_has_its_key_of_version_0_1_2_unless_the_stage_keeps_times() {
+        let released = "643470443929b7fe5511850a806bd075";
+        assert_eq!(&*item_key(InputTimes::OfContent, "1").await, released);
+        let timed = item_key(InputTimes::OfOrigin, "1").await;
+        assert!(timed.starts_with(Stage::TIMED_KEY));
+        assert_ne!(timed, item_key(InputTimes::OfOrigin, "2").await);
     }
 }

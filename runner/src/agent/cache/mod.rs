@@ -14,7 +14,7 @@ pub(super) mod key;
 pub(super) use job::KeyedJob;
 
 use super::Config;
-use super::files::{io_failure, prefix};
+use super::files::{InputTimes, io_failure, prefix};
 use super::image::{Place, engine_failure};
 use super::manifest::read_failure;
 use super::scripts::ScriptHashes;
@@ -44,6 +44,7 @@ struct StoredStage {
     /// The run, the version of its pipeline, and the name of the stage.
     id: (RunId, u64, Name),
     is_cached: bool,
+    times: InputTimes,
     params: BTreeMap<String, String>,
     files: BTreeMap<String, Blob>,
     recipe: Recipe,
@@ -107,7 +108,7 @@ impl Cache {
             .await
             .map_err(engine_failure)?;
         let item = match stage.is_cached && !image.is_unpinned {
-            true => self.item_hash(lease, info).await,
+            true => self.item_hash(lease, info, stage.times).await,
             false => Ok(None),
         };
         let item = match item {
@@ -121,7 +122,7 @@ impl Cache {
             .map_err(Failure::uncounted)?;
         let has_key = item.is_some();
         let key = CacheKey {
-            item: item.unwrap_or_else(|| NO_ITEM.into()),
+            item: item.unwrap_or_else(|| key::marked(NO_ITEM, stage.times)),
             recipe: stage.recipe.with(&scripts, &image.content).text(),
         };
         if has_key && !info.forced {
@@ -177,6 +178,7 @@ impl Cache {
         let stage = Arc::new(StoredStage {
             id,
             is_cached: stage.cache == Some(true),
+            times: InputTimes::of(stage),
             recipe: Recipe::new(&info.pipeline, stage, &params, &self.config),
             params,
             files: stage.stored_files.clone(),
@@ -193,12 +195,13 @@ impl Cache {
         &self,
         lease: &mut Lease,
         info: &StageInfo,
+        times: InputTimes,
     ) -> Result<Option<Arc<str>>, Failure> {
         let blobs = self.queue.required_blobs().ok();
         let mut item = new_item(lease.payload.clone(), lease.payload_is_json);
         item.inputs = lease.inputs.clone();
         item.labels = lease.labels.clone();
-        let mut hash = ItemHash::new(&info.name, &mut item, blobs).await?;
+        let mut hash = ItemHash::new(&info.name, times, &mut item, blobs).await?;
         lease.inputs = item.inputs;
         if info.kind.combines() {
             let mut items = self.queue.job_items(lease.job).boxed();

@@ -1,13 +1,13 @@
 //! Fetches blobs into the directory of an attempt, and chooses their file names.
 
-use super::io_failure;
+use super::{FileTime, InputTimes, io_failure};
 use crate::agent::workdir::INPUT;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_work_queue::internal::{
     Dir, TRANSFERS_MAX, file_name, is_value_or_command_result, tree_path,
 };
-use quorate_work_queue::machine::{Blob, Failure};
+use quorate_work_queue::machine::{Blob, Failure, Lease};
 use quorate_work_queue::{BlobError, Blobs};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,17 @@ const NAME_BYTES_MAX: usize = 255;
 /// Fetches the inputs into the directory of an attempt. If there is exactly one, apart from a large result, returns its path there.
 pub(crate) async fn fetch_inputs(
     blobs: Option<&Blobs>,
-    inputs: &[Blob],
+    lease: &Lease,
+    times: InputTimes,
     dir: &Dir,
 ) -> Result<Option<String>, Failure> {
-    if inputs.is_empty() {
+    if lease.inputs.is_empty() {
         return Ok(None);
     }
     let blobs = blobs.ok_or(BlobError::NoStore)?;
-    let files = blobs.expand(inputs).await?;
-    let paths = fetch_all(blobs, &files, None, dir).await?;
+    let files = blobs.expand(&lease.inputs).await?;
+    let time = times.for_item(&lease.labels)?;
+    let paths = fetch_all(blobs, &files, None, time, dir).await?;
     let mut plain = files
         .iter()
         .zip(paths)
@@ -39,6 +41,7 @@ pub(crate) async fn fetch_all(
     blobs: &Blobs,
     files: &[Blob],
     index: Option<u32>,
+    time: FileTime,
     dir: &Dir,
 ) -> Result<Vec<String>, Failure> {
     let mut paths = output_paths(files, index);
@@ -53,6 +56,7 @@ pub(crate) async fn fetch_all(
         fetching.push(fetch(blobs, file, dir, path));
     }
     fetching.try_collect::<()>().await?;
+    time.set(files, &paths, dir).await?;
     Ok(paths)
 }
 

@@ -4,6 +4,7 @@ mod inputs;
 mod layout;
 mod local;
 mod outputs;
+mod times;
 
 pub(super) use inputs::{fetch, fetch_all, fetch_inputs};
 pub use inputs::{output_names, output_paths};
@@ -13,6 +14,7 @@ pub(super) use local::{LocalFile, list, open, read};
 pub(super) use outputs::{
     CAPTURED_BYTES_MAX, add_result, add_stdout, is_json, minified, prefix, store_folder,
 };
+pub(super) use times::{FileTime, InputTimes};
 
 use quorate_work_queue::internal::disk_hint;
 use quorate_work_queue::machine::Failure;

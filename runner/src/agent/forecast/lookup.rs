@@ -4,6 +4,7 @@ use super::{Forecast, Job};
 use crate::agent::cache::changes::Ingredients;
 use crate::agent::cache::key::{self, ItemHash, Part, Recipe};
 use crate::agent::cache::{absent, entry};
+use crate::agent::files::InputTimes;
 use crate::agent::scripts::{ScriptHashes, Scripts};
 use crate::agent::{Config, JobExecutor, pinned_digest};
 use quorate_core::error::{Code, Error};
@@ -196,7 +197,8 @@ impl<'a> StageLookup<'a> {
                 .map_err(BlobError::Request)?;
             item.payload_is_json = !item.payload.is_empty();
         }
-        let mut hash = ItemHash::new(&self.stage.name, &mut item, blobs).await?;
+        let times = InputTimes::of(self.stage);
+        let mut hash = ItemHash::new(&self.stage.name, times, &mut item, blobs).await?;
         for item in &job.combined {
             if !hash.combine(item.clone(), blobs).await? {
                 return Ok(None);

@@ -405,7 +405,7 @@ impl QueueStateMachine {
             return false;
         };
         let entry = self.remove_entry(&key);
-        let keeps_hashes = ctx.level >= limits::OUTAGE_LEVEL && key.queue.is_some();
+        let keeps_hashes = ctx.level >= limits::ABSENT_FILES_LEVEL && key.queue.is_some();
         if let Some(mut entry) = entry.filter(|_| keeps_hashes) {
             entry.is_evicted = true;
             entry.files.retain(is_upload);

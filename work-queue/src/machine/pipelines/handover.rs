@@ -458,7 +458,14 @@ impl QueueStateMachine {
         let (drop, routes) = handover.map_or((false, &[][..]), |it| (it.drop, &it.routes));
         // The worker of a stage without a command can read both from the run and the pipeline.
         let needs_agent = stage.is_runnable() && stage.params.len() + stage.files.len() > 0;
+        let ignores_times = match &done.cache {
+            Some(note) => !note.key.item.starts_with(Stage::TIMED_KEY),
+            None => stage.is_runnable(),
+        };
         Some(match stage.kind {
+            _ if stage.keep_times && ignores_times => {
+                "the worker ignores keep_times; serve the stage with `quorate pipeline work` or `quorate work` of version 0.1.3 or later"
+            }
             _ if done.cache.is_none() && needs_agent => {
                 "the worker ignores the params and files of the stage; serve it with `quorate pipeline work` or `quorate work` of version 0.1.2 or later"
             }

@@ -31,6 +31,8 @@ fn assert_rejected(command: Command, expected: &str) {
 fn the_new_fields_need_edition_2_and_valid_settings() {
     for (field, value) in [
         ("shell", json!("x")),
+        ("bash", json!("x")),
+        ("keep_times", json!(true)),
         ("params", json!({"n": "1"})),
         ("files", json!(["f"])),
         ("stored_files", json!({"f": file(0)})),
@@ -61,6 +63,10 @@ fn an_invalid_stage_is_rejected() {
     #[rustfmt::skip]
     let cases = [
         (json!({"shell": "x", "command": ["x"]}), "keep only one of them"),
+        (json!({"bash": "x", "http": "h"}), "bash: the stage also has command or http"),
+        (json!({"bash": "x", "shell": "x"}), "bash: the stage also has shell"),
+        (json!({"bash": ""}), "bash: the script is empty"),
+        (json!({"keep_times": true, "http": "h"}), "keep_times: the field is only"),
         (json!({"shell": " "}), "the script is empty"),
         (json!({"shell": "x\0"}), "NUL"),
         (json!({"params": {"a=b": ""}}), "the name of a variable"),
@@ -161,6 +167,48 @@ fn each_new_command_and_field_needs_machine_level_3() {
     for mut command in [put(json!({"edition": 1}), json!({})), start(|_| {})] {
         crate::check::command(&mut command).unwrap();
         assert_eq!(QueueStateMachine::command_level(&command), 1);
+    }
+}
+
+#[test]
+fn bash_is_stored_as_a_command_and_only_keep_times_needs_machine_level_4() {
+    let mut labels = Vec::new();
+    for (keep_times, level) in [(false, 3), (true, 4)] {
+        let stage = json!({"bash": "x", "keep_times": keep_times});
+        let mut command = put(json!({"edition": 2}), stage);
+        crate::check::command(&mut command).unwrap();
+        assert_eq!(QueueStateMachine::command_level(&command), level);
+        let Command::PutPipeline { spec, pipeline } = command else {
+            unreachable!();
+        };
+        let stage = &spec.stages[0];
+        assert_eq!(stage.command, ["bash", "-euo", "pipefail", "-c", "x"]);
+        assert_eq!(stage.bash, None);
+        labels.push(stage.command_label(&pipeline));
+    }
+    assert_ne!(labels[0], labels[1]);
+}
+
+#[test]
+fn a_worker_that_ignores_keep_times_cannot_complete_a_job() {
+    for (item, is_accepted) in [(None, false), (Some("0"), false), (Some("timed-0"), true)] {
+        let mut rig = Rig::new();
+        let stage = json!({"queue": "q", "shell": "x", "keep_times": true});
+        rig.run(put(json!({"edition": 2}), stage)).unwrap();
+        rig.start(NewRun::new(items("x"))).unwrap();
+        let mut done = completion(CacheAction::Bypass, 0, 1);
+        match item {
+            Some(item) => done.cache.as_mut().unwrap().key.item = item.into(),
+            None => done.cache = None,
+        }
+        let lease = rig.lease_one();
+        match rig.settle(lease.id, Settlement::Complete(done)) {
+            Ok(_) => assert!(is_accepted, "{item:?}"),
+            Err(error) => assert!(
+                !is_accepted && error.detail.contains("ignores keep_times"),
+                "{error}"
+            ),
+        }
     }
 }
 

@@ -707,6 +707,10 @@ fn the_additions_of_level_4_keep_their_encoding() {
             queue: queue.clone(),
             to: text("west"),
         },
+        Command::PutPipeline {
+            pipeline: name("p"),
+            spec: edition::spec(serde_json::json!([{"name": "a", "keep_times": true}])).into(),
+        },
     ] {
         line(&mut out, "command", &command);
         rig.run(command).unwrap();

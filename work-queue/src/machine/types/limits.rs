@@ -9,8 +9,13 @@ pub const CACHE_LEVEL: u16 = 3;
 /// The machine level that adds temporary queues, broadcasts, and the wait for several queues.
 pub(crate) const TEMPORARY_LEVEL: u16 = 3;
 /// The machine level that adds what outages need: short histories, dead jobs that stay longer, isolated attempts, and searches.
+pub(crate) const OUTAGE_LEVEL: u16 = 4;
+/// The machine level that adds evicted entries to the caches of pipelines, and the absent files of runs.
 #[doc(hidden)]
-pub const OUTAGE_LEVEL: u16 = 4;
+pub const ABSENT_FILES_LEVEL: u16 = 4;
+/// The machine level that adds `keep_times` to the stages of pipelines.
+#[doc(hidden)]
+pub const TIMES_LEVEL: u16 = 4;
 
 /// Maximum size of a payload, a result or a checkpoint from machine level 2 on. A job of this size fits into a log entry with all
 /// its options. Larger data belongs in a blob.

@@ -118,6 +118,12 @@ pub struct Stage {
     /// The container image in which workers run the command. The cluster only stores it. Needs machine level 3.
     pub image: Option<String>,
     pub resources: Option<StageResources>,
+    /// In edition 2: a script for `bash -euo pipefail`, in which each command of a pipe can fail the job. It is stored as a `command`.
+    pub bash: Option<String>,
+    /// In edition 2: whether input files have the modification time of the run's input file from which their item comes. That time
+    /// is then in the key of each job. Needs machine level 4.
+    #[serde(default)]
+    pub keep_times: bool,
 }
 
 /// The groups of a join.
@@ -236,6 +242,12 @@ impl PipelineSpec {
         self.edition >= Some(2)
     }
 
+    /// Whether the items of a run need the label [`Item::INPUT_TIME`](super::Item::INPUT_TIME).
+    #[doc(hidden)]
+    pub fn keeps_times(&self) -> bool {
+        self.stages.iter().any(|stage| stage.keep_times)
+    }
+
     /// Returns for each stage of a checked definition whether it is the stage `first`, or receives items that have passed it.
     #[doc(hidden)]
     pub fn stages_from(&self, first: Option<&Name>) -> Vec<bool> {
@@ -293,6 +305,15 @@ impl Stage {
     pub const COMMANDS: &str = "commands";
     /// The route that matches all names that no other route has.
     pub const OTHER_ROUTES: &str = "*";
+    /// The words that precede the script of `shell` in the stored command.
+    #[doc(hidden)]
+    pub const SHELL: &[&str] = &["sh", "-eu", "-c"];
+    /// The words that precede the script of `bash` in the stored command.
+    #[doc(hidden)]
+    pub const BASH: &[&str] = &["bash", "-euo", "pipefail", "-c"];
+    /// The beginning of `item` in each cache key of a stage with `keep_times`. It proves that the worker knows this setting.
+    #[doc(hidden)]
+    pub const TIMED_KEY: &str = "timed-";
 
     /// Returns a stage without sources and options.
     pub fn new(name: Name, kind: StageKind) -> Self {
@@ -320,6 +341,8 @@ impl Stage {
             cache: None,
             image: None,
             resources: None,
+            bash: None,
+            keep_times: false,
         }
     }
 
@@ -346,6 +369,13 @@ impl Stage {
             && own.eq(others)
     }
 
+    /// Returns the script of a command that begins with [`Stage::SHELL`] or [`Stage::BASH`], whichever is given.
+    #[doc(hidden)]
+    pub fn script_for(&self, interpreter: &[&str]) -> Option<&str> {
+        let (script, words) = self.command.split_last()?;
+        (words == interpreter).then_some(script.as_str())
+    }
+
     /// Returns the variable in which a command receives a parameter.
     #[doc(hidden)]
     pub fn param_variable(name: &str) -> String {
@@ -359,7 +389,7 @@ impl Stage {
     }
 
     /// Returns the label of the stage in [`Stage::COMMANDS`], `QUEUE:WORK`. `QUEUE` is a hash of its queue. `WORK` is a hash of
-    /// the pipeline's name, and of the stage's name, kind, command, URL, image and resources.
+    /// the pipeline's name, and of the stage's name, kind, command, URL, image, resources and `keep_times`.
     #[doc(hidden)]
     pub fn command_label(&self, pipeline: &Name) -> String {
         let queue = codec::encode(&self.queue);
@@ -368,6 +398,9 @@ impl Stage {
         work.extend(self.cache.map(|_| 2));
         if self.image.is_some() {
             work.extend(codec::encode(&(&self.image, &self.resources)));
+        }
+        if self.keep_times {
+            work.extend(b"keep_times");
         }
         let [queue, work] = [queue, work].map(|bytes| hash::fold_bytes(0, &bytes));
         format!("{queue:016x}:{work:016x}")

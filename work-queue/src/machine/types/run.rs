@@ -33,12 +33,19 @@ impl Item {
     pub const INPUT: &str = "quorate.input";
     /// The label with the common directory of the input files of a run, if they are in several directories.
     pub const INPUT_ROOT: &str = "quorate.input_root";
+    /// The label with the modification time of the input file, in seconds since 1970 with up to nine decimals. Only a pipeline with
+    /// [`Stage::keep_times`](super::Stage::keep_times) needs it.
+    pub const INPUT_TIME: &str = "quorate.input_time";
 
     /// Whether a label describes the input file, and has the special rules for that at this machine level. Users do not set such
     /// a label, so it does not count toward the limit of an emitted item. A job that combines several inputs does not inherit it.
     #[doc(hidden)]
     pub fn is_origin(key: &str, level: u16) -> bool {
-        level >= 2 && [Self::INPUT, Self::INPUT_ROOT].contains(&key)
+        match key {
+            Self::INPUT | Self::INPUT_ROOT => level >= 2,
+            Self::INPUT_TIME => level >= super::limits::TIMES_LEVEL,
+            _ => false,
+        }
     }
 
     /// Returns the size of the payload and of all texts.

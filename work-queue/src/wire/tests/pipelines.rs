@@ -63,6 +63,7 @@ proptest! {
             label: Some("l".into()), values: vec!["v".into()], drop_exit_code: Some(1), shards: Some(2), group: Some(3),
             routes: [(word.to_string(), name())].into(), job: options, emits: flag, publish: !flag, by: flag.then_some(JoinBy::Input),
             shell: Some("s".into()), params: params.clone(), files: vec!["f".into()], cache, image: Some("i".into()),
+            bash: Some("b".into()), keep_times: flag,
             resources: flag.then(|| StageResources { cpu: Some("1".into()), memory: Some("2".into()), gpu: Some(3) }),
             stored_files: inputs.iter().map(|file| (file.uri.to_string(), file.clone())).collect(), ..Stage::new(other.clone(), kind)
         };

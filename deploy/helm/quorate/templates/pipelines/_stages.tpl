@@ -4,7 +4,7 @@
 {{- $values := (get $root.Values.pipelines $it.key).stages | default dict }}
 {{- $queues := dict }}{{ $names := list }}{{ $all := list }}
 {{- range $it.spec.stages }}
-{{- if or .command .shell .http }}
+{{- if or .command .shell .bash .http }}
 {{- $queue := .queue | default (printf "%s--%s" $it.name .name) | toString }}
 {{- $_ := set $queues $queue (append (get $queues $queue | default list) .) }}{{ $names = append $names .name }}
 {{- end }}
