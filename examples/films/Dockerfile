@@ -1,4 +1,4 @@
-# build-images.sh packs rootfs.tar. With a registry, any image with a shell and ffmpeg can replace this stage.
+# build-images.sh packs rootfs.tar. With a registry, any image with sh, bash and ffmpeg can replace this stage.
 FROM scratch AS tools
 ADD rootfs.tar /
 

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 files=(/bin/sh)
-for program in cp ffmpeg ffprobe; do
+for program in bash cp ffmpeg ffprobe; do
     path=$(command -v "$program") || { echo "install $program first" >&2; exit 69; }
     files+=("$path=/usr/bin/$program")
 done

@@ -96,7 +96,7 @@ def run_during_power_failure(client):
 
 
 def change_the_join(client, text, expected):
-    command = next(stage["shell"] for stage in tomllib.loads(text)["stages"] if stage["name"] == "join")
+    command = next(stage["bash"] for stage in tomllib.loads(text)["stages"] if stage["name"] == "join")
     client.write("films.toml", text.replace(command, command + 'echo new > "$WORK_OUTPUT_DIR/$WORK_ORIGIN_STEM.txt"\n'))
     # The run is refused, or it starts and waits.
     with client.start(*RUN, "out") as running:

@@ -262,7 +262,7 @@ impl Pipeline {
             Command::Apply(WithClient { args, client }) => block_on(async {
                 let definition = Definition::from_file(&args.file)?;
                 if let Some(spec) = &definition.spec {
-                    stale::warn_of_undeclared_files(spec, &definition.dir, &[], &output.events());
+                    stale::warn_of_commands(spec, &definition.dir, &[], &output.events());
                 }
                 let runner = client.connect().await?.runner();
                 let definition = definition
@@ -369,7 +369,7 @@ impl Work {
             task,
             output,
             async |queue, mut config, shutdown| {
-                stale::warn_of_undeclared_files(&spec, dir, &config.env, &output.events());
+                stale::warn_of_commands(&spec, dir, &config.env, &output.events());
                 if !self.shard.is_empty() {
                     let shards = Vec::from_iter(self.shard.iter().map(u32::to_string));
                     config.provides = config

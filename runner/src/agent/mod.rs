@@ -86,6 +86,7 @@ pub use pipeline::{run_stages, run_stages_in};
 pub use progress::parse::Parser as ProgressParser;
 pub use quorate_core::supervisor::{self, Helper};
 pub(crate) use scripts::has_extension as has_script_extension;
+pub(crate) use scripts::{has_unchecked_pipe, undeclared_modules};
 pub use scripts::{script_paths, undeclared_files};
 pub use user::User;
 

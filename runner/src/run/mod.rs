@@ -89,7 +89,7 @@ impl RunRequest {
     pub async fn validate(self, spec: PipelineSpec, inputs: Inputs) -> Result<ValidatedRun> {
         self.resume.check_stage(&spec)?;
         spec.check_run(&self.params, None)?;
-        stale::warn_of_undeclared_files(&spec, &self.definition.dir, self.env(), &self.events);
+        stale::warn_of_commands(&spec, &self.definition.dir, self.env(), &self.events);
         stale::warn_of_files_in_params(&spec, &self.params, &self.events);
         let images = match &self.workers {
             Some(workers) => workers.image_digests(!self.is_dry).await?,

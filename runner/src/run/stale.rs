@@ -6,13 +6,16 @@ use crate::choice::files_of;
 use crate::event::Events;
 use crate::hashes::stamp::Stamp;
 use quorate_core::text::on_one_line;
-use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView};
+use quorate_work_queue::{Blobs, PipelineSpec, Run, RunView, Stage};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// Warns of the data files that commands name and do not declare. `dir` is that of the pipeline's file.
-pub fn warn_of_undeclared_files(
+/// Maximum number of modules that one warning names.
+const NAMED_MODULES_MAX: usize = 10;
+
+/// Warns of the commands whose wrong or outdated results would go unnoticed. `dir` is that of the pipeline's file.
+pub fn warn_of_commands(
     spec: &PipelineSpec,
     dir: &Path,
     env: &[(OsString, OsString)],
@@ -24,12 +27,53 @@ pub fn warn_of_undeclared_files(
         "write edition = 2, "
     };
     for stage in &spec.stages {
+        let name = &stage.name;
+        if spec.is_edition_2() && agent::has_unchecked_pipe(stage) {
+            events.warn(format_args!(
+                "stage {name} has a pipe, and shell ignores the failure of each command before a |; write bash instead of shell"
+            ));
+        }
         for path in agent::undeclared_files(stage, dir, env) {
-            events.warn(on_one_line(&format!("stage {} names {}, whose changes repeat no job; if the command reads it, {edition}declare it in files, \
+            events.warn(on_one_line(&format!(
+                "stage {name} names {}, whose changes repeat no job; if the command reads it, {edition}declare it in files, \
                  and read it from $WORK_FILES_DIR",
-                stage.name,
                 path.display()
             )));
+        }
+        // Without the cache, each run loads the present modules.
+        if stage.cache != Some(false) {
+            warn_of_modules(
+                stage,
+                &agent::undeclared_modules(stage, dir, env),
+                edition,
+                events,
+            );
+        }
+    }
+}
+
+/// Warns of undeclared modules. Their paths are absolute if they are outside of the directory of the pipeline.
+fn warn_of_modules(stage: &Stage, modules: &[PathBuf], edition: &str, events: &Events) {
+    let (outside, inside): (Vec<&PathBuf>, _) = modules.iter().partition(|path| path.is_absolute());
+    for (modules, remedy) in [
+        (inside, "add to the files of the stage"),
+        (
+            outside,
+            "make links next to the pipeline file, and add those to the files of the stage, for",
+        ),
+    ] {
+        let named = modules.iter().take(NAMED_MODULES_MAX);
+        let named: Vec<String> = named.map(|path| format!("{path:?}")).collect();
+        let others = match modules.len() - named.len() {
+            0 => String::new(),
+            more => format!(" and {more} more, or their directories"),
+        };
+        if !named.is_empty() {
+            events.warn(format_args!(
+                "stage {} loads undeclared modules, whose changes repeat no job; {edition}{remedy}: {}{others}",
+                stage.name,
+                named.join(", ")
+            ));
         }
     }
 }

@@ -6,6 +6,7 @@ mod docs;
 mod emit;
 mod exclude;
 mod files;
+mod keys;
 mod library;
 mod local;
 mod old_results;

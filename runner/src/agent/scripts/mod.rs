@@ -3,13 +3,18 @@
 
 mod copy;
 mod hashes;
+mod modules;
+mod shell;
 mod words;
 
 pub(super) use hashes::{ScriptHashes, Snapshot};
+pub(crate) use modules::undeclared_modules;
+pub(crate) use shell::has_unchecked_pipe;
 
 use super::workdir::RESERVED;
 use quorate_work_queue::internal::blocking;
 use quorate_work_queue::machine::Stage;
+use shell::ShellScript;
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt as _;
@@ -286,14 +291,23 @@ pub fn script_paths(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> 
 }
 
 /// Returns the regular files and the patterns that the command of a checked stage names, and whose changes no key covers. They are neither
-/// scripts, nor declared, nor targets of a redirection, nor files of the kernel.
+/// scripts, nor declared, nor targets of a redirection, nor files of the kernel, nor the names of programs.
 pub fn undeclared_files(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> Vec<PathBuf> {
     let declared = stage.files.iter().map(|path| dir.join(path));
     let known = declared.chain(script_paths(stage, dir, env));
     let mut known = Vec::from_iter(known.filter_map(|path| path.canonicalize().ok()));
     let mut found = Vec::new();
-    for word in words(stage.command.get(1..).unwrap_or_default()) {
+    let mut arguments = stage.command.get(1..).unwrap_or_default().to_vec();
+    let mut script = ShellScript::default();
+    if let Some(index) = shell::script_index(&stage.command) {
+        script = ShellScript::parse(&stage.command[index]);
+        arguments[index - 1].clone_from(&script.without_comments);
+    }
+    for word in words(&arguments) {
         let path = expand(&word, env).unwrap_or_else(|| normalized(dir.join(&word)));
+        // `PATH` finds such a program, and not the file with the same name that is next to the pipeline file.
+        let is_program = !word.contains(['/', '$'])
+            && (script.runs(&word) || (path.extension().is_none() && is_executable(&path)));
         // An absolute pattern stands for its directory. The root is no such directory, because `"$DIR"/*` has the word `/*`.
         let parent = Path::new(&word)
             .parent()
@@ -303,6 +317,7 @@ pub fn undeclared_files(stage: &Stage, dir: &Path, env: &[(OsString, OsString)])
             .any(|it| Path::new(&word).starts_with(it));
         let is_in_image = stage.image.is_some() && word.starts_with(['/', '~', '$']);
         if !is_kernel
+            && !is_program
             && !is_in_image
             && !is_reserved(&word)
             && (path.is_file() || parent.is_some())
@@ -322,6 +337,26 @@ mod tests {
     use quorate_core::types::Name;
     use quorate_work_queue::machine::StageKind;
     use std::os::unix::fs::PermissionsExt as _;
+
+    #[test]
+    fn the_name_of_a_program_and_the_words_of_a_comment_are_no_undeclared_files() {
+        let temp = tempfile::tempdir().unwrap();
+        for (name, mode) in [("encode", 0o644), ("tool", 0o755), ("data.txt", 0o755)] {
+            let path = temp.path().join(name);
+            std::fs::write(&path, "").unwrap();
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
+        }
+        for (text, count) in [
+            ("case $1 in *.mka) cp a b ;; *) encode a b ;; esac", 0),
+            ("if A=1 encode; then nice tool; fi # see data.txt", 0),
+            ("cat encode data.txt", 2),
+        ] {
+            let mut stage = Stage::new(Name::new("a").unwrap(), StageKind::Map);
+            stage.command = ["sh", "-eu", "-c", text].map(String::from).into();
+            let found = undeclared_files(&stage, temp.path(), &[]);
+            assert_eq!(found.len(), count, "{text}: {found:?}");
+        }
+    }
 
     #[test]
     fn a_file_in_shell_text_is_a_script_or_undeclared_or_neither() {

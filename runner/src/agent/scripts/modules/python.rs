@@ -1,0 +1,113 @@
+//! The `import` statements of Python.
+
+use std::path::{Path, PathBuf};
+
+/// The modules that the interpreter has before it searches the directory of a script, so that a neighbor cannot replace them.
+const BUILT_IN: [&str; 10] = [
+    "abc",
+    "builtins",
+    "codecs",
+    "encodings",
+    "io",
+    "os",
+    "site",
+    "stat",
+    "sys",
+    "time",
+];
+
+/// Returns the files that a module in `dir` imports. `root` is the directory of the main script.
+pub(super) fn imports(text: &str, dir: &Path, root: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for statement in code(text).split(['\n', ';', ':']) {
+        for name in imported_names(statement) {
+            let absolute = name.trim_start_matches('.');
+            let parts: Vec<&str> = absolute.split('.').collect();
+            let start = match name.len() - absolute.len() {
+                0 => Some(root).filter(|_| !BUILT_IN.contains(&parts[0])),
+                dots => dir.ancestors().nth(dots - 1),
+            };
+            if let Some(start) = start {
+                files.extend(resolve(start, &parts));
+            }
+        }
+    }
+    files
+}
+
+/// Returns the dotted names in a statement. `from a import b` has `a.b`, because `b` can be a module.
+fn imported_names(statement: &str) -> Vec<String> {
+    let statement = statement.trim_start();
+    let (package, list) = if let Some(list) = statement.strip_prefix("import ") {
+        (String::new(), list)
+    } else if let Some(rest) = statement.strip_prefix("from ")
+        && let Some((package, list)) = rest.split_once(" import ")
+    {
+        let package = package.trim();
+        let dot = if package.ends_with('.') { "" } else { "." };
+        (format!("{package}{dot}"), list)
+    } else {
+        return Vec::new();
+    };
+    let names = list
+        .split(',')
+        .filter_map(|name| name.split_whitespace().next());
+    names.map(|name| format!("{package}{name}")).collect()
+}
+
+/// Returns the files that the import of a dotted name runs: those of its packages, and that of its module.
+fn resolve(start: &Path, parts: &[&str]) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    let mut path = start.to_owned();
+    for part in parts {
+        path.push(part);
+        let package = path.join("__init__.py");
+        let module = path.with_extension("py");
+        if package.is_file() {
+            files.push(package);
+        } else if module.is_file() {
+            files.push(module);
+            break;
+        }
+    }
+    files
+}
+
+/// Returns a text without comments, strings and brackets, and with each statement on one line.
+fn code(mut text: &str) -> String {
+    let mut code = String::new();
+    let mut depth: usize = 0;
+    while let Some(next) = text.chars().next() {
+        let quotes = ["\"\"\"", "'''", "\"", "'"];
+        if let Some(quote) = quotes.iter().find(|quote| text.starts_with(**quote)) {
+            text = after_string(&text[quote.len()..], quote);
+            continue;
+        }
+        text = &text[next.len_utf8()..];
+        match next {
+            '#' => text = &text[text.find('\n').unwrap_or(text.len())..],
+            '\\' => text = text.trim_start_matches(['\r', '\n']),
+            '(' | '[' | '{' => depth += 1,
+            ')' | ']' | '}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        let is_space = "#\\()[]{}\t\u{feff}".contains(next) || (next == '\n' && depth > 0);
+        code.push(if is_space { ' ' } else { next });
+    }
+    code
+}
+
+/// Returns the text after the `quote` that ends a string. Only a string with three quotes has several lines.
+fn after_string<'a>(text: &'a str, quote: &str) -> &'a str {
+    let mut characters = text.char_indices();
+    while let Some((at, next)) = characters.next() {
+        if next == '\\' {
+            characters.next();
+        } else if let Some(rest) = text[at..].strip_prefix(quote) {
+            return rest;
+        } else if next == '\n' && quote.len() == 1 {
+            return &text[at..];
+        }
+    }
+    ""
+}
