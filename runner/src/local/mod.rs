@@ -1,15 +1,18 @@
 //! The host of local runs: a directory that replaces the cluster and the blob store, and the workers in this process.
 //!
 //! `log/` belongs to one replica, which runs in this process and listens on no port. The lock of that log admits one process at a
-//! time. `blobs/` is the blob store, and the commands of the worker run in `work/`. The store has no copies of the inputs of
-//! edition 2, and not all of its results, because [`LocalFiles`] stand in for them.
+//! time, and others read the state through the `socket` of a run. `blobs/` is the blob store, and the commands of the worker run in
+//! `work/`. The store has no copies of the inputs of edition 2, and not all of its results, because other files stand in for them.
 
 mod cleanup;
 #[cfg(feature = "local")]
 mod leftovers;
 #[cfg(feature = "local")]
 mod open;
+mod socket;
 mod trim;
+
+pub use socket::QueryServer;
 
 use crate::agent::{self, DisplayMode, JobExecutor, StartError};
 use crate::error::{Error, Result};
