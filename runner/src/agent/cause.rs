@@ -52,6 +52,13 @@ pub(super) fn of_stderr(stderr: &str) -> Option<String> {
     Some(on_one_line(&line).trim().to_owned())
 }
 
+/// Returns the lines of an output as a terminal would leave them, without colors and other control characters.
+pub fn visible_lines(output: &str) -> Vec<String> {
+    let text = without_escapes(output);
+    let lines = text.split_inclusive('\n').map(visible_part);
+    lines.map(on_one_line).collect()
+}
+
 /// Returns the message in the body of an error response. `is_cut` says that `body` is only its beginning.
 pub(super) fn of_response(body: &str, is_cut: bool) -> Option<String> {
     let body = body.trim();

@@ -62,6 +62,7 @@ mod progress;
 mod quarantine;
 mod scripts;
 mod setup;
+mod shell;
 mod stage;
 mod streams;
 mod user;
@@ -69,6 +70,7 @@ mod workdir;
 
 pub(crate) use cache::absent::AbsentFiles;
 pub use cache::changes::KnownRecipes;
+pub use cause::visible_lines;
 pub use checkpoint::restore_checkpoint;
 pub use config::{Config, JobExecutor, StdoutUse};
 pub use display::DisplayMode;
@@ -88,6 +90,7 @@ pub use quorate_core::supervisor::{self, Helper};
 pub(crate) use scripts::has_extension as has_script_extension;
 pub(crate) use scripts::{has_unchecked_pipe, undeclared_modules};
 pub use scripts::{script_paths, undeclared_files};
+pub use shell::{JobShell, ShellRequest};
 pub use user::User;
 
 use config::{STOP_MARGIN, ShutdownTimes};

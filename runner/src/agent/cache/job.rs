@@ -12,6 +12,7 @@ use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{
     Blob, CacheAction, CacheKey, CacheNote, Failure, Item, Lease, Stage,
 };
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -58,22 +59,7 @@ impl KeyedJob {
             let files = self.files.get_or_init(|| files);
             env.push((declared::VARIABLE.into(), files.path.clone().into()));
         }
-        for (name, value) in &self.stage.params {
-            env.push((Stage::param_variable(name), value.into()));
-        }
-        let stem = |path: &Path| path.file_stem().unwrap_or_default().to_owned();
-        if let Some(input) = input {
-            env.push(("WORK_INPUT_STEM".into(), stem(&input)));
-            env.push(("WORK_INPUT".into(), input.into()));
-        }
-        // A command cannot start with NUL in a variable.
-        if let Some((_, origin)) = lease
-            .labels
-            .iter()
-            .find(|it| *it.0 == *Item::INPUT && !it.1.contains('\0'))
-        {
-            env.push(("WORK_ORIGIN_STEM".into(), stem(Path::new(&**origin))));
-        }
+        env.extend(item_variables(&self.stage.params, lease, input));
         Ok(env)
     }
 
@@ -138,4 +124,30 @@ impl KeyedJob {
             ..CacheNote::default()
         }
     }
+}
+
+/// Returns the variables of edition 2 for the parameters and the input of a job.
+pub(in crate::agent) fn item_variables(
+    params: &BTreeMap<String, String>,
+    lease: &Lease,
+    input: Option<PathBuf>,
+) -> Variables {
+    let mut env: Variables = Vec::new();
+    for (name, value) in params {
+        env.push((Stage::param_variable(name), value.into()));
+    }
+    let stem = |path: &Path| path.file_stem().unwrap_or_default().to_owned();
+    if let Some(input) = input {
+        env.push(("WORK_INPUT_STEM".into(), stem(&input)));
+        env.push(("WORK_INPUT".into(), input.into()));
+    }
+    // A command cannot start with NUL in a variable.
+    if let Some((_, origin)) = lease
+        .labels
+        .iter()
+        .find(|it| *it.0 == *Item::INPUT && !it.1.contains('\0'))
+    {
+        env.push(("WORK_ORIGIN_STEM".into(), stem(Path::new(&**origin))));
+    }
+    env
 }

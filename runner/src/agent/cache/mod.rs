@@ -11,7 +11,7 @@ pub(super) mod entry;
 mod job;
 pub(super) mod key;
 
-pub(super) use job::KeyedJob;
+pub(super) use job::{KeyedJob, item_variables};
 
 use super::Config;
 use super::files::{InputTimes, io_failure, prefix};

@@ -53,6 +53,15 @@ pub(in crate::agent) struct Containers {
     has_failed: AtomicBool,
 }
 
+/// A call of the engine that runs one container.
+pub(in crate::agent) struct Client {
+    /// The program, `run`, and its arguments.
+    pub(in crate::agent) argv: Vec<OsString>,
+    pub(in crate::agent) env: Vec<(OsString, OsString)>,
+    container: Container,
+    gpus: Gpus,
+}
+
 /// The devices of one attempt, which are free again on drop.
 #[derive(Debug)]
 pub(in crate::agent) struct Gpus(Arc<Engine>, Vec<u32>);
@@ -247,9 +256,27 @@ impl Containers {
         setup: &Setup,
         dir: &Path,
         (image, argv): (&Image, &[OsString]),
-        mut env: Vec<(OsString, OsString)>,
+        env: Vec<(OsString, OsString)>,
         deadline: MonoInstant,
     ) -> (tokio::process::Command, Container, Gpus) {
+        let client = self.client(setup, dir, (image, argv), env);
+        let container = Some(&client.container);
+        let mut command =
+            setup
+                .helper
+                .command_in(container, &client.argv, deadline, Isolation::Isolated);
+        command.current_dir(dir).envs(client.env);
+        (command, client.container, client.gpus)
+    }
+
+    /// Returns the call of the engine that runs a container. It must start in `dir`.
+    pub(in crate::agent) fn client(
+        &self,
+        setup: &Setup,
+        dir: &Path,
+        (image, argv): (&Image, &[OsString]),
+        mut env: Vec<(OsString, OsString)>,
+    ) -> Client {
         let (shared, gpus) = (shared_dir(setup), self.take_gpus());
         let path = dir.strip_prefix(shared).unwrap_or(dir).to_string_lossy();
         let container = Container {
@@ -296,10 +323,6 @@ impl Containers {
                 .map(OsString::from)
                 .chain(argv.iter().cloned()),
         );
-        let mut command =
-            setup
-                .helper
-                .command_in(Some(&container), &all, deadline, Isolation::Isolated);
         // Podman would pass the worker's proxies to the command, with their passwords.
         let is_passed = |name: &OsStr| {
             self.engine.is_podman
@@ -309,8 +332,12 @@ impl Containers {
                     .ends_with(b"_proxy")
         };
         let own = std::env::vars_os().filter(|it| !is_passed(&it.0));
-        command.current_dir(dir).envs(own).envs(env);
-        (command, container, gpus)
+        Client {
+            argv: all,
+            env: own.chain(env).collect(),
+            container,
+            gpus,
+        }
     }
 
     /// The queue leases no more jobs than the worker has devices for, so the lowest free indexes exist.
