@@ -4,12 +4,13 @@ use crate::choice::ResumeOptions;
 use crate::definition::{self, Definition};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventKind, Events};
+use crate::failures::check_no_dead_jobs;
 use crate::inputs::{self, Items};
-use crate::local::SLOTS_MAX;
+use crate::local::{LocalHost, SLOTS_MAX};
 use crate::results::Destination;
 use crate::run::{Ending, LocalWorkers, RunRequest, StartedRun, ValidatedRun, WorkerOptions};
 use crate::runner::Runner;
-use crate::watch::watch;
+use crate::watch::{WatchOptions, watch};
 use quorate_core::error::Reason;
 use quorate_work_queue::{CancellationToken, Error as QueueError, RunId, RunView};
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ pub struct RunBuilder {
     params: BTreeMap<String, String>,
     destination: Option<Destination>,
     workers: WorkerOptions,
+    keeps_going: bool,
 }
 
 /// A run in progress. Dropping it stops the local commands, but does not cancel the run: the same call continues it.
@@ -71,6 +73,7 @@ impl Runner {
             params: BTreeMap::new(),
             destination: None,
             workers: WorkerOptions::default(),
+            keeps_going: false,
         }
     }
 }
@@ -121,6 +124,13 @@ impl RunBuilder {
         self
     }
 
+    /// Completes the run without its dead jobs, so that a join runs with the other items. [`Run::finish`] writes the results, and
+    /// then still fails with [`Reason::DeadJobs`].
+    pub fn keep_going(mut self) -> Self {
+        self.keeps_going = true;
+        self
+    }
+
     /// Hashes the inputs, and starts a run or continues the one that the same call has started. A local runner executes one run at a
     /// time, so this waits for its earlier ones.
     ///
@@ -159,13 +169,18 @@ impl RunBuilder {
             Some(host) => Some(host.turn.lock().await),
             None => None,
         };
+        let _queries = runner.host.as_ref().and_then(LocalHost::serve_queries);
+        let options = WatchOptions {
+            file: self.file.to_string_lossy().into_owned(),
+            keeps_going: self.keeps_going,
+        };
         let validated = until_stopped(&stop, self.validate(events.clone())).await?;
         let mut started = until_stopped(&stop, validated.start(&runner)).await?;
         let _unless_dropped = chosen.send(started.run.id());
 
         let mut executed = 0;
         loop {
-            let ending = follow(&runner, &started, &events, &stop).await?;
+            let ending = follow(&runner, &started, &options, &events, &stop).await?;
             let next = until_stopped(&stop, started.successor(&ending)).await?;
             let view = started.run.view().await?;
             let completed: u64 = view.stages.iter().map(|stage| stage.counts.completed).sum();
@@ -261,8 +276,8 @@ impl Run {
     /// Waits until the run is completed and its results are written. Unread events are dropped, including warnings.
     ///
     /// # Errors
-    /// If only dead jobs are left, the reason is [`Reason::DeadJobs`], and the text has the error of one. In edition 2, the results
-    /// of the other inputs are written, and the same call retries the dead jobs.
+    /// If only dead jobs are left, the reason is [`Reason::DeadJobs`], and [`Error::dead_jobs`] has their inputs. In edition 2,
+    /// the results of the other inputs are written, and the same call retries the dead jobs.
     pub async fn finish(self) -> Result<Summary> {
         outcome(self.task.await)
     }
@@ -272,10 +287,11 @@ impl Run {
 async fn follow(
     runner: &Runner,
     started: &StartedRun<'_>,
+    options: &WatchOptions,
     events: &Events,
     stop: &CancellationToken,
 ) -> Result<Ending<Error>> {
-    let watching = watch(runner, &started.run, events);
+    let watching = Box::pin(watch(runner, &started.run, options, events));
     let ended = started.follow(watching, stop).await;
     if let Some(host) = &runner.host
         && !stop.is_cancelled()
@@ -290,6 +306,10 @@ async fn follow(
                 events.warn(format_args!("cannot write the results so far: {problem}"));
             }
             Err(error)
+        }
+        ending @ Ending::Completed(_) if options.keeps_going => {
+            check_no_dead_jobs(runner, &started.run).await?;
+            Ok(ending)
         }
         ending => Ok(ending),
     }

@@ -1,9 +1,9 @@
 //! The error of the runner.
 
 use quorate_core::error::{Hint, Reason};
-use quorate_work_queue::{BlobError, Code, Error as QueueError, Kind};
+use quorate_work_queue::{BlobError, Code, Error as QueueError, JobId, Kind};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -15,6 +15,21 @@ pub struct Error {
     /// The text, the reason and the hints. The code has a meaning only if a request has failed.
     details: QueueError,
     is_of_request: bool,
+    dead_jobs: Vec<DeadJob>,
+}
+
+/// A job of a run that has no attempts left.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeadJob {
+    /// The ID of the job.
+    pub id: JobId,
+    /// The name of its stage.
+    pub stage: String,
+    /// The input file from which its item comes. `None` for a payload, and for a job that combines several inputs.
+    pub input: Option<PathBuf>,
+    /// The error of its last attempt.
+    pub error: String,
 }
 
 /// What a caller can do about an [`Error`].
@@ -57,12 +72,19 @@ impl Error {
         self.is_of_request.then_some(&self.details)
     }
 
+    /// Returns the dead jobs with their inputs, if the reason is [`Reason::DeadJobs`]. The list has up to 100,000 jobs, and lacks
+    /// those that the queue no longer stores.
+    pub fn dead_jobs(&self) -> &[DeadJob] {
+        &self.dead_jobs
+    }
+
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
         let details = QueueError::invalid(message.to_string());
         Self {
             kind,
             details,
             is_of_request: false,
+            dead_jobs: Vec::new(),
         }
     }
 
@@ -94,6 +116,7 @@ impl Error {
             kind,
             details,
             is_of_request: false,
+            dead_jobs: Vec::new(),
         }
     }
 
@@ -104,6 +127,11 @@ impl Error {
 
     pub(crate) fn with_reason(mut self, reason: Reason) -> Self {
         self.details = self.details.with_reason(reason);
+        self
+    }
+
+    pub(crate) fn with_dead_jobs(mut self, jobs: Vec<DeadJob>) -> Self {
+        self.dead_jobs = jobs;
         self
     }
 
@@ -132,6 +160,7 @@ impl From<QueueError> for Error {
             kind,
             details,
             is_of_request: true,
+            dead_jobs: Vec::new(),
         }
     }
 }

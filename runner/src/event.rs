@@ -23,7 +23,7 @@ pub enum EventKind {
     Progress,
     /// The runner has made a decision or finished a step, such as continuing an earlier run.
     Notice,
-    /// The results may not be what the author of the pipeline expects.
+    /// A job has failed, or the results may not be what the author of the pipeline expects.
     Warning,
 }
 
@@ -86,7 +86,15 @@ impl fmt::Display for Event {
             f.write_str("warning: ")?;
         }
         f.write_str(&self.message)?;
-        self.hints.iter().try_for_each(|hint| write!(f, "; {hint}"))
+        // The last of several lines can be the output of a command.
+        let separator = if self.message.contains('\n') {
+            "\nhint: "
+        } else {
+            "; "
+        };
+        self.hints
+            .iter()
+            .try_for_each(|hint| write!(f, "{separator}{hint}"))
     }
 }
 

@@ -17,6 +17,8 @@ pub mod choice;
 #[doc(hidden)]
 pub mod definition;
 #[doc(hidden)]
+pub mod failures;
+#[doc(hidden)]
 pub mod inputs;
 #[doc(hidden)]
 pub mod local;
@@ -35,12 +37,12 @@ pub use runner::StoreFinder;
 #[doc(inline)]
 pub use agent::init;
 pub use builder::{Run, RunBuilder, Summary};
-pub use error::{Error, ErrorKind};
+pub use error::{DeadJob, Error, ErrorKind};
 pub use event::{Event, EventKind};
 pub use hashes::FileHash;
 #[doc(inline)]
 pub use local::LocalHost;
 pub use quorate_core::error::{Hint, Reason};
 #[doc(no_inline)]
-pub use quorate_work_queue::{Blobs, Queue, RunId, RunView};
+pub use quorate_work_queue::{Blobs, JobId, Queue, RunId, RunView};
 pub use runner::Runner;

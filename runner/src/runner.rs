@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::hashes::LocalFiles;
-use crate::local::LocalHost;
+use crate::local::{self, LocalHost};
 use async_trait::async_trait;
 use quorate_core::error::Hint;
 use quorate_work_queue::{Blobs, Queue};
@@ -20,7 +20,7 @@ pub struct Runner {
 
 impl Runner {
     /// Opens or creates the state in a directory. The commands of a run then execute on this host, and the cache is in that
-    /// directory. With `.quorate`, the command line works on the same state after this process has released it.
+    /// directory. With `.quorate`, the command line can read the state during a run, and change it after this process has released it.
     ///
     /// # Errors
     /// See [`LocalHost::open`].
@@ -77,6 +77,12 @@ impl Runner {
     pub(crate) fn local_files(&self) -> Arc<LocalFiles> {
         let of_host = self.host.as_ref().map(|host| Arc::clone(&host.files));
         of_host.unwrap_or_else(|| LocalFiles::new(None))
+    }
+
+    /// Returns the advice to run a command on this queue, unless it is in a local state that the command line cannot open.
+    pub(crate) fn hint(&self, arguments: &[&str], after: &str) -> Option<Hint> {
+        let has_usual_name = self.local_dir().is_none_or(|dir| dir.ends_with(local::DIR));
+        has_usual_name.then(|| command_hint(self.is_local(), "", arguments, after))
     }
 
     /// Returns the blob store if this client can open it. A run without input files does not depend on that.

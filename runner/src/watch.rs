@@ -3,12 +3,11 @@
 use crate::choice::is_stuck;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
-use crate::inputs::input_of;
-use crate::local;
-use crate::runner::{Runner, command_hint};
+use crate::failures::{FailureWatcher, dead_jobs, job_name, skip_dead_jobs};
+use crate::runner::Runner;
 use quorate_core::error::{Hint, Reason};
 use quorate_core::text::on_one_line;
-use quorate_work_queue::{JobId, Name, Queue, Run, RunState, RunView};
+use quorate_work_queue::{JobId, Kind, Name, Queue, Run, RunState, RunView};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -17,14 +16,31 @@ use tokio::time::Instant;
 const REFRESH: Duration = Duration::from_millis(300);
 /// The time for which a run does not change before its idle stages are explained. Their workers may be starting.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
+/// The dead jobs that get a warning of their own. The error at the end has all of them.
+const DEAD_WARNINGS_MAX: usize = 10;
+
+/// How a run is watched.
+pub(crate) struct WatchOptions {
+    /// The file of the pipeline, for the commands in hints.
+    pub(crate) file: String,
+    /// Whether dead jobs are skipped.
+    pub(crate) keeps_going: bool,
+}
 
 /// Waits until a run is completed, and returns `None`. If only dead jobs are left, it returns an error that describes them.
-pub(crate) async fn watch(runner: &Runner, run: &Run, events: &Events) -> Result<Option<Error>> {
+pub(crate) async fn watch(
+    runner: &Runner,
+    run: &Run,
+    options: &WatchOptions,
+    events: &Events,
+) -> Result<Option<Error>> {
     let mut watcher = Watcher {
         queue: &runner.queue,
         events,
+        failures: FailureWatcher::new(runner, &options.file),
         line: String::new(),
         dead: BTreeMap::new(),
+        dead_warnings: 0,
         waits: BTreeMap::new(),
     };
     let mut revision = None;
@@ -32,19 +48,30 @@ pub(crate) async fn watch(runner: &Runner, run: &Run, events: &Events) -> Result
     loop {
         let view = run.view_through_outages().await?;
         watcher.report_progress(&view);
+        watcher.report_failures(&view).await;
         watcher.report_dead_jobs(&view).await;
         if view.state == RunState::Completed {
+            watcher.report_counts(true);
             return Ok(None);
         }
         if view.state.is_final() {
             return Err(Error::refused(format!("run {} is {}", view.id, view.state)));
         }
 
+        // After an outage, the next round skips the jobs.
+        if options.keeps_going
+            && let Err(error) = skip_dead_jobs(&runner.queue, run, &view).await
+            && error.outcome == Kind::Rejected
+        {
+            return Err(error.into());
+        }
+
         if revision.replace(view.revision) != Some(view.revision) {
             changed_at = Instant::now();
-        } else if is_stuck(&view) {
+        } else if is_stuck(&view) && !options.keeps_going {
             // The cluster creates the jobs of a reduce stage and of a retry in steps, so only a repeated view proves this.
-            return Ok(Some(watcher.held(&view, runner)));
+            watcher.report_counts(true);
+            return Ok(Some(watcher.held(&view, runner).await));
         } else if changed_at.elapsed() >= EXPLAIN_AFTER {
             watcher.explain_idle_stages(&view).await;
         }
@@ -57,9 +84,11 @@ pub(crate) async fn watch(runner: &Runner, run: &Run, events: &Events) -> Result
 struct Watcher<'a> {
     queue: &'a Queue,
     events: &'a Events,
+    failures: FailureWatcher,
     line: String,
     /// The descriptions of the dead jobs that the last view names. A view names only some.
     dead: BTreeMap<JobId, String>,
+    dead_warnings: usize,
     /// Why each stage waits.
     waits: BTreeMap<Name, String>,
 }
@@ -74,6 +103,25 @@ impl Watcher<'_> {
         }
     }
 
+    async fn report_failures(&mut self, view: &RunView) {
+        for report in self.failures.new_failures(view).await {
+            if report.is_dead {
+                let first_line = report.text.lines().next().unwrap_or_default();
+                self.dead.insert(report.job, first_line.to_owned());
+            }
+            let event = Event::warning(&report.text);
+            self.events
+                .send(report.hints.into_iter().fold(event, Event::with_hint));
+        }
+        self.report_counts(false);
+    }
+
+    fn report_counts(&mut self, is_end: bool) {
+        for line in self.failures.new_counts(is_end) {
+            self.events.warn(line);
+        }
+    }
+
     async fn report_dead_jobs(&mut self, view: &RunView) {
         let mut known = std::mem::take(&mut self.dead);
         for stage in &view.stages {
@@ -81,13 +129,16 @@ impl Watcher<'_> {
                 if let Some(text) = known.remove(id) {
                     self.dead.insert(*id, text);
                 } else if let Ok(job) = self.queue.get(*id).await {
-                    let input = input_of(&job.job.labels).map(|path| format!(" for {path}"));
-                    let input = input.unwrap_or_default();
                     let text = on_one_line(&format!(
-                        "{id}{input} of stage {} is dead: {}",
-                        stage.name, job.dead_reason
+                        "{} of stage {} is dead: {}",
+                        job_name(&job),
+                        stage.name,
+                        job.dead_reason
                     ));
-                    self.events.warn(&text);
+                    if self.dead_warnings < DEAD_WARNINGS_MAX {
+                        self.dead_warnings += 1;
+                        self.events.warn(&text);
+                    }
                     self.dead.insert(*id, text);
                 }
             }
@@ -114,27 +165,23 @@ impl Watcher<'_> {
         }
     }
 
-    fn held(&self, view: &RunView, runner: &Runner) -> Error {
+    async fn held(&self, view: &RunView, runner: &Runner) -> Error {
         let problem = format!("run {} is held, and only dead jobs are left", view.id);
         let mut error = Error::refused(&problem);
         if let Some((job, text)) = self.dead.first_key_value() {
             error = Error::refused(format!("{problem}: {text}"));
-            // The command line cannot open a local state with another name.
-            if runner
-                .local_dir()
-                .is_none_or(|dir| dir.ends_with(local::DIR))
+            if let Some(hint) = runner.hint(&["jobs", "get", &job.to_string()], "shows its output")
             {
-                let get = ["jobs", "get", &job.to_string()];
-                error = error.with_hint(command_hint(
-                    runner.is_local(),
-                    "",
-                    &get,
-                    "shows its output",
-                ));
+                error = error.with_hint(hint);
             }
         }
-        let hint = Hint::new("correct the cause, and start the run again");
-        error.with_hint(hint).with_reason(Reason::DeadJobs)
+        error
+            .with_hint(Hint::new("correct the cause, and start the run again"))
+            .with_hint(Hint::new(
+                "RunBuilder::keep_going completes it without its dead jobs",
+            ))
+            .with_reason(Reason::DeadJobs)
+            .with_dead_jobs(dead_jobs(self.queue, view).await)
     }
 }
 

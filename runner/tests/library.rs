@@ -109,7 +109,17 @@ fn a_dead_job_is_reported_and_the_other_results_are_written() {
                     "{text}"
                 );
             }
+            assert!(warnings[0].contains("\n  | this text is bad\nhint: `quorate jobs log"));
+            assert_eq!(error.dead_jobs()[0].input, Some("in/b".into()));
             assert_eq!(read("out/a.copy"), "A");
+
+            let run = copy(&runner).keep_going().start().await.unwrap();
+            let id = run.id();
+            let error = run.finish().await.unwrap_err();
+            assert_eq!(error.reason(), Some(Reason::DeadJobs));
+            assert_eq!(error.dead_jobs()[0].input, Some("in/b".into()));
+            let run = runner.queue().open_run("copy", id).unwrap();
+            assert!(run.view().await.unwrap().state.is_final());
 
             fs::write("in/b", "good").unwrap();
             let summary = finish(copy(&runner)).await;

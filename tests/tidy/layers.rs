@@ -51,6 +51,7 @@ const RUNNER: &[&[&str]] = &[
     &["definition"],
     // Edition 1 has its own version of a step in each of the others.
     &["choice", "results", "run", "edition1"],
+    &["failures"],
     &["watch", "watch_dir"],
     &["builder"],
 ];

@@ -37,6 +37,8 @@ pub use jobs::death::STALLED;
 pub use leader_state::QueueLeaderState;
 #[cfg(feature = "agent")]
 pub use pipelines::Stop;
+#[doc(hidden)]
+pub use queries::cause::text_of as cause_text;
 pub use queries::statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 pub(crate) use space::blobs::Folder;
 #[cfg(feature = "next-level")]

@@ -20,7 +20,7 @@ const GAP: &str = " ... ";
 const ID_LEN_MIN: usize = 8;
 
 /// Returns the cause of an error.
-pub(in crate::machine) fn text_of(error: &str) -> String {
+pub fn text_of(error: &str) -> String {
     let cause = mask(&mask_names(error));
     if cause.len() <= HEAD_BYTES + GAP.len() + TAIL_BYTES {
         return cause;
