@@ -110,6 +110,11 @@ impl Connection {
         }
     }
 
+    /// Releases a local state, so that a run can start while this process continues.
+    pub(crate) async fn close(self) {
+        self.queue.shutdown().await;
+    }
+
     /// Returns the runner of pipelines for the same queue and blob store.
     pub(crate) fn runner(&self) -> Runner {
         match &self.host {
@@ -119,24 +124,41 @@ impl Connection {
     }
 }
 
+/// What a command does with a local state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Change,
+    Create,
+}
+
 impl Target {
     pub(crate) async fn connect(&self) -> Outcome<Connection> {
-        self.open(local::require).await
+        self.open(Access::Change).await
+    }
+
+    /// Like [`Self::connect`], for a command that changes nothing. It also works while a run uses the local state.
+    pub(crate) async fn connect_to_read(&self) -> Outcome<Connection> {
+        self.open(Access::Read).await
     }
 
     /// Like [`Self::connect`], but creates a missing local state.
     pub(crate) async fn connect_or_create(&self) -> Outcome<Connection> {
-        self.open(|| Ok(())).await
+        self.open(Access::Create).await
     }
 
-    /// `check_state` runs before a local state is opened or created.
-    async fn open(&self, check_state: fn() -> Outcome) -> Outcome<Connection> {
+    async fn open(&self, access: Access) -> Outcome<Connection> {
         if !self.local {
             return Connection::of_cluster(settings(&self.client)?);
         }
         let mut settings = Settings::load_without_context(Pattern::WorkQueue, &self.client.values)?;
-        check_state()?;
-        let host = LocalHost::open(local::DIR).await?;
+        if access != Access::Create {
+            local::require()?;
+        }
+        let host = match access {
+            Access::Read => LocalHost::open_to_read(local::DIR).await?,
+            Access::Change | Access::Create => LocalHost::open(local::DIR).await?,
+        };
         settings.blobs = host
             .blobs()
             .root()
@@ -149,11 +171,12 @@ impl Target {
         })
     }
 
+    /// Returns the queue, for a command that changes nothing.
     pub(crate) async fn queue(&self) -> Outcome<Queue> {
-        Ok(self.connect().await?.queue)
+        Ok(self.connect_to_read().await?.queue)
     }
 
-    /// Fails for the local state, which cannot change while this process waits.
+    /// Fails for the local state. Once its run has ended, a command that waits would keep the next one from starting.
     pub(crate) fn check_watchable(&self) -> Outcome {
         match self.local {
             true => Err(Failure::usage(

@@ -88,11 +88,11 @@ class Case:
         top["stages"] = [{"name": "step", "job": {"max_attempts": 1}} | it for it in stages]
         self.write(FILE, json.dumps(top))
 
-    def call(self, *arguments: object, codes: tuple[int, ...] = (0,)) -> str:
+    def call(self, *arguments: object, codes: tuple[int, ...] = (0,), stdin: str = "") -> str:
         """Runs `quorate`, which must exit with one of these codes. Returns its stdout and stderr."""
         command, env = [str(it) for it in (self.quorate, *arguments)], ENVIRONMENT | self.env
         done = subprocess.run(
-            command, cwd=self.dir, env=env, input="", capture_output=True, text=True, timeout=TIMEOUT, check=False
+            command, cwd=self.dir, env=env, input=stdin, capture_output=True, text=True, timeout=TIMEOUT, check=False
         )
         self.output = done.stdout + done.stderr
         assert done.returncode in codes, f"{arguments} exited with {done.returncode}:\n{self.output}"

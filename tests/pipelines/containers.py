@@ -79,6 +79,20 @@ def pipeline_in_odd_directory(case: Case) -> None:
 
 
 @short
+def shell_of_a_dead_job(case: Case) -> None:
+    """`pipeline shell` runs in the image, with the files of the job, and leaves no container."""
+    case.write("a.txt", "input\n")
+    case.write("logo.txt", "logo\n")
+    case.define({"shell": 'echo "$COLOR $X" $(cat "$WORK_INPUT" "$WORK_FILES_DIR"/*); exit 7', "files": ["logo.txt"]})
+    said = case.call("pipeline", "run", FILE, "a.txt", *case.local, "--env=X=1", codes=(1,))
+    contains(said, "| red 1 input logo")
+    job = said.split(" for a.txt")[0].split()[-1]
+    said = case.call("pipeline", "shell", FILE, job, *case.local, "--env=X=2", codes=(7,), stdin='eval "$WORK_COMMAND"')
+    contains(said, "red 2 input logo")
+    equal(case.containers(), set())
+
+
+@short
 def environment(case: Case) -> None:
     """ENV and PATH count, but ENTRYPOINT, USER and WORKDIR do not. No value of `--env` is in a command line."""
     secret = "hunter2\n# $HOME 'a' \"b\" = \\n "

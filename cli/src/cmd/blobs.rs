@@ -59,7 +59,10 @@ impl Blobs {
             let hint = Hint::command("free its space with", ["pipeline", "clean"], "");
             return Err(Failure::usage("the local state has no such settings").with_hint(hint));
         }
-        let to = self.target.connect().await?;
+        let to = match self.command {
+            Command::Usage => self.target.connect_to_read().await?,
+            _ => self.target.connect().await?,
+        };
         let client = to.queue.clone();
         match self.command {
             Command::Usage => output.print(&client.blob_store().await?),

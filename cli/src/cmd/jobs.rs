@@ -1,6 +1,7 @@
 //! `quorate jobs`: jobs and their outcomes.
 
 use super::filter::{FilterOptions, search_failure};
+use super::job_log::JobLog;
 use super::outputs::Outputs;
 use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
@@ -47,6 +48,13 @@ enum Command {
     /// Show jobs with their attempts, progress and results
     #[command(after_help = "Example:\n  quorate jobs get j10000000000000007")]
     Get(JobIds),
+    /// Print the output of an attempt, also of a successful one
+    #[command(after_help = "Examples:
+  quorate jobs log j10000000000000007
+  quorate jobs log j10000000000000007 --attempt 1 --local
+
+A worker stores the last 1 MiB in the blob store when the attempt ends. Without a blob store, a failed attempt has its last 4 KiB.")]
+    Log(JobLog),
     /// Cancel jobs; a running job is asked to stop within a quarter of its lease
     #[command(
         after_help = "Example:\n  quorate jobs cancel j10000000000000007\n\n`quorate queue cancel` cancels the jobs that match a filter."
@@ -94,7 +102,7 @@ struct JobIds {
 }
 
 /// Parses the ID of a job. Users often pass an ID of their own instead, which is in the payload.
-fn job_id(text: &str) -> Result<JobId, String> {
+pub(super) fn job_id(text: &str) -> Result<JobId, String> {
     text.parse().map_err(|_| {
         format!(
             "this is not a job ID, which looks like j10000000000000007. To find a job by a text in its payload, run \
@@ -109,13 +117,19 @@ impl Jobs {
         if matches!(self.command, Command::Watch { .. } | Command::Events { .. }) {
             self.target.check_watchable()?;
         }
-        let to = self.target.connect().await?;
+        let to = match self.command {
+            Command::Cancel(_) | Command::Retry(_) | Command::Skip(_) => {
+                self.target.connect().await?
+            }
+            _ => self.target.connect_to_read().await?,
+        };
         let client = &to.queue;
         let jobs = match &self.command {
             Command::Get(args)
             | Command::Cancel(args)
             | Command::Retry(args)
             | Command::Skip(args) => &args.jobs,
+            Command::Log(log) => return log.run(to, output).await,
             Command::Outputs(outputs) => {
                 return outputs.run(&to, output).await;
             }

@@ -17,6 +17,7 @@ mod doctor;
 mod election;
 mod filter;
 mod healthcheck;
+mod job_log;
 mod jobs;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;

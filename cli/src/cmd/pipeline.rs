@@ -9,6 +9,7 @@ use crate::output::Output;
 use crate::pipeline::clean::Clean;
 use crate::pipeline::options::Resume;
 use crate::pipeline::results::Results;
+use crate::pipeline::shell::Shell;
 use crate::pipeline::start::{Start, spec_of};
 use crate::pipeline::watch::{Mode, WatchOptions};
 use crate::pipeline::{graph, image_env, workers};
@@ -115,6 +116,14 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
         #[command(flatten)]
         results: Results,
     },
+    /// Open a shell with the files, variables and image of a job, to try its command
+    #[command(after_help = r#"Examples:
+  quorate pipeline shell photos.toml j10000000000000007 --local
+  echo 'eval "$WORK_COMMAND"' | quorate pipeline shell photos.toml j10000000000000007
+
+WORK_COMMAND has the command of the stage. The queue records nothing, and the files are deleted when the shell ends.
+The exit code is that of the shell."#)]
+    Shell(WithClient<Shell>),
     /// Run the dead jobs of a run again
     #[command(
         after_help = "Examples:\n  quorate pipeline retry words r10000000000000003\n  quorate pipeline retry words.toml --resume"
@@ -210,19 +219,35 @@ struct RunArgs {
 
 impl WithClient<RunArgs> {
     async fn open(&self) -> Outcome<(Connection, Run)> {
-        let has_local_state = !self.client.local && Path::new(local::DIR).is_dir();
-        self.find().await.map_err(|failure| match has_local_state {
-            true => Failure::new(
-                failure.exit,
-                format!("{failure}\nFor a run in {}/, add --local.", local::DIR),
-            ),
-            false => failure,
-        })
+        self.open_with(Target::connect).await
     }
 
-    async fn find(&self) -> Outcome<(Connection, Run)> {
+    async fn open_to_read(&self) -> Outcome<(Connection, Run)> {
+        self.open_with(Target::connect_to_read).await
+    }
+
+    async fn open_with(
+        &self,
+        connect: impl AsyncFnOnce(&Target) -> Outcome<Connection>,
+    ) -> Outcome<(Connection, Run)> {
+        let has_local_state = !self.client.local && Path::new(local::DIR).is_dir();
+        self.find(connect)
+            .await
+            .map_err(|failure| match has_local_state {
+                true => Failure::new(
+                    failure.exit,
+                    format!("{failure}\nFor a run in {}/, add --local.", local::DIR),
+                ),
+                false => failure,
+            })
+    }
+
+    async fn find(
+        &self,
+        connect: impl AsyncFnOnce(&Target) -> Outcome<Connection>,
+    ) -> Outcome<(Connection, Run)> {
         let name = Definition::of(&self.args.pipeline)?.name;
-        let to = self.client.connect().await?;
+        let to = connect(&self.client).await?;
         let queue = &to.queue;
         let id = match self.args.run {
             Some(id) => Some(id),
@@ -305,7 +330,7 @@ impl Pipeline {
                     .print(output, "raise --limit")
             }),
             Command::Get(run) => block_on(async {
-                let (to, run) = run.open().await?;
+                let (to, run) = run.open_to_read().await?;
                 output.print(&RunReport::read(&to.queue, run.view().await?, None).await)
             }),
             Command::Watch { run, options } => block_on(async {
@@ -313,13 +338,20 @@ impl Pipeline {
                 let (to, run) = run.open().await?;
                 let view = run.view().await?;
                 let mode = Mode::Cluster("`quorate pipeline watch` shows it again");
-                options.watch(&to.queue, (&run, &view), mode, output).await
+                options.watch(&to, (&run, &view), mode, output).await
             }),
             Command::Results { run, results } => block_on(async {
                 let definition = Definition::of(&run.args.pipeline)?;
-                let (to, run) = run.open().await?;
+                let (to, run) = if results.is_copy() {
+                    run.open().await?
+                } else {
+                    run.open_to_read().await?
+                };
                 results.run(&to, &definition, &run, output).await
             }),
+            Command::Shell(WithClient { args, client }) => {
+                block_on(Box::pin(args.run(&client, output)))
+            }
             Command::Retry { run, resume } => block_on(async {
                 let definition = Definition::of(&run.args.pipeline)?;
                 let (to, run) = run.open().await?;

@@ -47,7 +47,7 @@ impl Diagnosis {
         if self.watch {
             self.target.check_watchable()?;
         }
-        let to = self.target.connect().await?;
+        let to = self.target.connect_to_read().await?;
         let client = &to.queue;
         let adviser = output.adviser();
         let mut printed = None;

@@ -126,6 +126,7 @@ fn job_pages() -> Vec<Page> {
             ),
         client("jobs"),
         client("jobs list").section("Which jobs", FILTER),
+        client_with_files("jobs log"),
         client_with_files("jobs outputs"),
         client("batch"),
         client("workers"),
@@ -192,7 +193,9 @@ fn pipeline_pages() -> Vec<Page> {
             .group("Run a pipeline", &["run", "show", "work"])
             .group(
                 "Follow its runs",
-                &["runs", "get", "watch", "results", "retry", "cancel"],
+                &[
+                    "runs", "get", "watch", "results", "shell", "retry", "cancel",
+                ],
             )
             .group(
                 "Manage stored pipelines",
@@ -205,7 +208,14 @@ fn pipeline_pages() -> Vec<Page> {
             )
             .section(
                 "Results",
-                &["to", "watch", "exit-when-held", "keep-paths", "prune"],
+                &[
+                    "to",
+                    "watch",
+                    "exit-when-held",
+                    "keep-going",
+                    "keep-paths",
+                    "prune",
+                ],
             )
             .section("What runs again", &["dry-run", "resume", "from", "key"])
             .section(
@@ -216,6 +226,7 @@ fn pipeline_pages() -> Vec<Page> {
         client_with_files("pipeline apply"),
         client_with_files("pipeline clean"),
         client_with_files("pipeline results"),
+        client_with_files("pipeline shell"),
         client_with_files("pipeline retry"),
         service("watch-dir").topics(&[Topic::Files]),
         client("blobs"),

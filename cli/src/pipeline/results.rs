@@ -24,6 +24,11 @@ pub(crate) struct Results {
 }
 
 impl Results {
+    /// Whether the command writes to a directory, which a run may be writing too.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.copy.destination().is_some()
+    }
+
     /// Prints or copies the results so far, and then fails unless the run was completed.
     pub(crate) async fn run(
         &self,

@@ -9,6 +9,7 @@ use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::{local, parse};
 use clap::{ArgGroup, Args};
+use quorate_runner::LocalHost;
 use quorate_runner::definition::Definition;
 use quorate_runner::inputs::{self, Source};
 use quorate_runner::results::Prune;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 #[command(
     group(ArgGroup::new("waiting").args(["watch", "to", "local"]).multiple(true)),
     mut_arg("exit_when_held", |arg| arg.requires("waiting")),
+    mut_arg("keep_going", |arg| arg.requires("waiting")),
     mut_arg("to", |arg| arg.help("Watch the run, and write its results to this directory")),
     mut_arg("from", |arg| arg.help("Run this stage and the later ones again, even if their results are stored")),
 )]
@@ -72,6 +74,7 @@ impl Start {
             return self.forecast(&request, target, output).await;
         }
         let to = target.connect_or_create().await?;
+        let _queries = to.host.as_ref().and_then(LocalHost::serve_queries);
         release::compare(&self.pipeline, &request.hashed_definition().await?, output).await?;
         let runner = to.runner();
         let mut started = request.start(&runner).await?;
@@ -173,10 +176,7 @@ impl Start {
             })
         };
         let run = (&started.run, &started.first);
-        let watching = Box::pin(
-            self.watching
-                .follow(&to.queue, run, mode, output, when_stuck),
-        );
+        let watching = Box::pin(self.watching.follow(to, run, mode, output, when_stuck));
         let ended = started.follow(watching, &stop).await;
         if let Some(host) = &to.host
             && !stop.is_cancelled()
@@ -185,7 +185,13 @@ impl Start {
             output.warn(format_args!("cannot delete the unused files: {error}"));
         }
         match ended? {
-            ending @ (Ending::Completed(_) | Ending::Replaced) => Ok(ending),
+            ending @ Ending::Completed(_) => {
+                self.watching
+                    .check_completed(to, &started.run, output)
+                    .await?;
+                Ok(ending)
+            }
+            Ending::Replaced => Ok(Ending::Replaced),
             Ending::Interrupted => Err(mode.interrupted(&started.first)),
             Ending::Held {
                 error,

@@ -1,23 +1,25 @@
 //! Shows all stages of a run on one screen.
 
+mod failures;
 mod lack;
 pub(crate) mod release;
 
-use crate::advice::Adviser;
+use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
-use crate::progress::{DEAD_MAX, Progress, Snapshot, watch};
-use crate::view::{RunReport, details, log_line, more_dead, run_line, stage_table, unskipped_dead};
+use crate::progress::{Progress, Snapshot, watch};
+use crate::view::{RunReport, details, log_line, run_line, stage_table};
 use clap::Args;
+use failures::{Failures, held, with_blobs};
 use lack::Reports;
 use quorate_core::error::Hint;
 use quorate_core::legacy::{Lack, lack_in};
 use quorate_core::text::on_one_line;
 use quorate_runner::choice::is_stuck;
-use quorate_runner::inputs::input_of;
+use quorate_runner::failures::{check_no_dead_jobs, skip_dead_jobs};
 use quorate_work_queue::{
-    AttemptOutcome, JobFilter, JobId, JobView, Name, Queue, Run, RunId, RunState, RunView,
-    StageInfo, StageView, State,
+    AttemptOutcome, JobFilter, Name, Queue, Run, RunId, RunState, RunView, StageInfo, StageView,
+    State,
 };
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -35,6 +37,9 @@ pub(crate) struct WatchOptions {
     /// Exit with 1 once only dead jobs are left, instead of waiting for their retry
     #[arg(long)]
     exit_when_held: bool,
+    /// Complete the run without its dead jobs, name them, and exit with 1
+    #[arg(long)]
+    keep_going: bool,
 }
 
 /// The place in which a watched run executes.
@@ -64,28 +69,51 @@ impl WatchOptions {
     /// operator, so the command continues to watch it.
     pub(crate) async fn watch(
         &self,
-        queue: &Queue,
+        to: &Connection,
         (run, first): (&Run, &RunView),
         mode: Mode,
         output: Output,
     ) -> Outcome {
-        let following = self.follow(queue, (run, first), mode, output, || async { None });
-        Box::pin(following).await?.map_or(Ok(()), Err)
+        let following = self.follow(to, (run, first), mode, output, || async { None });
+        Box::pin(following).await?.map_or(Ok(()), Err)?;
+        self.check_completed(to, run, output).await
+    }
+
+    /// Fails if `--keep-going` has completed a run without some jobs. Call it after the results are written.
+    pub(super) async fn check_completed(
+        &self,
+        to: &Connection,
+        run: &Run,
+        output: Output,
+    ) -> Outcome {
+        if !self.keep_going {
+            return Ok(());
+        }
+        check_no_dead_jobs(&to.runner(), run)
+            .await
+            .map_err(|error| {
+                let mut failure = Failure::from(error);
+                for hint in &mut failure.hints {
+                    *hint = with_blobs(hint, output.adviser());
+                }
+                failure
+            })
     }
 
     /// Like [`Self::watch`], but the failure for a held run is its result. If it waits for an operator instead, it calls
     /// `when_stuck` each time that only dead jobs are left, and shows the text that this returns.
     pub(super) async fn follow<F: Future<Output = Option<String>>>(
         &self,
-        queue: &Queue,
+        to: &Connection,
         (run, first): (&Run, &RunView),
         mode: Mode,
         output: Output,
         when_stuck: impl Fn() -> F,
     ) -> Outcome<Option<Failure>> {
         let is_local = mode == Mode::Local;
-        let (mut log, mut notice, mut holder) = (Log::default(), String::new(), None);
-        let (mut described, mut stuck_at) = (Vec::<JobId>::new(), None::<u64>);
+        let queue = &to.queue;
+        let (mut log, mut holder, mut stuck_at) = (Log::default(), None, None::<u64>);
+        let mut failures = Failures::new(&to.runner(), output, !is_local && !self.keep_going);
         let mut reports = Reports::default();
         let get = async |previous: Option<&RunReport>| {
             if previous.is_some() {
@@ -97,51 +125,36 @@ impl WatchOptions {
             if !output.interactive() && !output.streams() {
                 log.print(view);
             }
-            let shown = notice.clone();
-            let dead = Vec::from_iter(report.dead.iter().take(DEAD_MAX));
-            if !described.iter().eq(dead.iter().map(|job| &job.id)) {
-                // Only new dead jobs are described, because the earlier text stays on the screen.
-                let new = dead.iter().filter(|job| !described.contains(&job.id));
-                notice = new.map(|job| describe(job)).collect();
-                if !notice.is_empty()
-                    && let Some(more) = more_dead(unskipped_dead(view), dead.len())
-                {
-                    notice += &format!("{more}\n");
-                }
-                if !notice.is_empty() && !is_local {
-                    notice += &remedy(view, output.adviser());
-                }
-                described = dead.iter().map(|job| job.id).collect();
+            if self.keep_going {
+                skip_dead_jobs(queue, run, view).await?;
             }
             // The cluster creates the jobs of a reduce stage and of a retry in steps, so a single view proves nothing.
             let is_unchanged = previous.is_some_and(|it| it.view.revision == view.revision);
-            let has_stopped = is_unchanged && is_stuck(view);
+            let has_stopped = is_unchanged && is_stuck(view) && !self.keep_going;
             let gives_up = (self.exit_when_held || is_local) && has_stopped;
+            let is_end = view.state.is_final() || gives_up;
+            let mut notice = Box::pin(failures.next(&report, is_end)).await;
             if has_stopped
                 && !gives_up
                 && stuck_at.replace(view.revision) != Some(view.revision)
                 && let Some(text) = when_stuck().await
             {
-                notice = text;
+                notice += &text;
             }
-            holder = described.first().copied().filter(|_| gives_up);
+            holder = failures.first_dead().filter(|_| gives_up);
             let (mut waiting, lacks) = waiting(queue, view).await;
             // The workers of a local run are still checking their images.
             waiting.retain(|reason| !is_local || lack_in(reason) != Some(Lack::Workers));
-            let lines = Box::pin(reports.next(queue, view, mode, &lacks, output.adviser())).await;
-            if !lines.is_empty() && notice == shown {
-                notice.clear();
-            }
-            notice += &lines;
+            notice += &Box::pin(reports.next(queue, view, mode, &lacks, output.adviser())).await;
             let stages = stage_table(view).to_text(false, terminal_width(std::io::stderr()));
-            let reasons = output.adviser().of_worker(&waiting.join("\n"));
+            let reasons = [failures.counts(), waiting.clone()].concat().join("\n");
+            let reasons = output.adviser().of_worker(&reasons);
             let screen = format!("{}\n\n{stages}\n{reasons}", run_line(view));
             Ok(Snapshot {
                 progress: Progress::Screen(screen),
                 waiting: waiting.join("; "),
-                notice: notice.clone(),
-                succeeded: (view.state.is_final() || gives_up)
-                    .then_some(view.state == RunState::Completed),
+                notice,
+                succeeded: is_end.then_some(view.state == RunState::Completed),
                 view: report,
             })
         };
@@ -209,8 +222,7 @@ async fn idle(queue: &Queue, stage: &StageView) -> Option<String> {
 }
 
 /// Returns the reason that a worker gave when it returned a job of a stage to the queue. This is not a failed attempt, so a job
-/// that is returned again and again would otherwise appear neither as dead nor as waiting. Also returns the error of a job that
-/// waits for its next attempt.
+/// that is returned again and again would otherwise appear neither as dead nor as waiting.
 async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String> {
     let counts = &stage.counts;
     let states = [
@@ -230,10 +242,6 @@ async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String
         .iter()
         .find(|job| job.stage.as_deref().is_some_and(is_own))?;
     let ended = job.attempts.iter().rfind(|it| it.outcome.is_some())?;
-    if job.state == State::Delayed && ended.outcome == Some(AttemptOutcome::Failed) {
-        let (job, attempt, error) = (name(job), ended.number, &ended.error);
-        return Some(format!("attempt {attempt} of {job} failed: {error}"));
-    }
     let is_returned = ended.outcome == Some(AttemptOutcome::Released) && !ended.error.is_empty();
     // The reason is outdated if another worker has leased the job since.
     (is_returned && job.attempts.last()?.worker == ended.worker).then(|| {
@@ -242,52 +250,4 @@ async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String
             ended.worker, ended.error
         )
     })
-}
-
-/// Returns the ID of a job, and the path of its input if that is known.
-fn name(job: &JobView) -> String {
-    match input_of(&job.job.labels) {
-        Some(input) => format!("{} for {}", job.id, on_one_line(input)),
-        None => job.id.to_string(),
-    }
-}
-
-/// Describes a dead job, with the last line of its output.
-fn describe(job: &JobView) -> String {
-    let stage = job.stage.as_ref().map_or("", |stage| stage.name.as_str());
-    let last = job.attempts.last();
-    let last = last.and_then(|it| it.log_tail.trim_end().lines().next_back());
-    let last = last.filter(|line| !job.dead_reason.contains(line.trim()));
-    let last = last.map(|line| format!("  {line}\n")).unwrap_or_default();
-    let (name, reason) = (name(job), &job.dead_reason);
-    format!("{name} of stage {stage} is dead: {reason}\n{last}")
-}
-
-fn remedy(run: &RunView, adviser: &Adviser) -> String {
-    let get = adviser.command(["jobs", "get", "JOB"]);
-    let skip = adviser.command(["jobs", "skip", "JOB"]);
-    let retry = adviser.command([
-        "pipeline",
-        "retry",
-        run.pipeline.as_str(),
-        &run.id.to_string(),
-    ]);
-    format!(
-        "{get} shows the output of a dead job, {skip} continues without it, and {retry} runs all of them again; after a \
-         correction of the file, repeat the command that has started the run instead\n"
-    )
-}
-
-/// Returns the failure of a command that ends because only dead jobs are left, such as `job`.
-fn held(run: &RunView, job: JobId, mode: Mode) -> Failure {
-    let problem = format!("run {} is held, and only dead jobs are left", run.id);
-    if mode != Mode::Local {
-        return Failure::refused(problem);
-    }
-    let job = job.to_string();
-    Failure::refused(problem)
-        .with_hint(Hint::command("", ["jobs", "get", &job], "shows the output of one"))
-        .with_hint(Hint::new("repeat this command to run the dead jobs again, with the current commands of the pipeline"))
-        .with_hint(Hint::command("to continue without that job, first run", ["jobs", "skip", &job], ""))
-        .with_hint(Hint::command("a skip applies only to this run; if it completes the run,", ["pipeline", "results", run.pipeline.as_str(), "--to", "DIR"], "copies the results"))
 }

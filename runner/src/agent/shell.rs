@@ -2,7 +2,7 @@
 //! an attempt would get. The job is not leased, so nothing is recorded, and the outputs are discarded.
 
 use super::cache::{item_variables, key};
-use super::files::{self, io_failure};
+use super::files::{self, InputTimes, io_failure};
 use super::image::Containers;
 use super::process::Variables;
 use super::scripts::Scripts;
@@ -160,10 +160,12 @@ impl ShellRequest<'_> {
         dir: &AttemptDir,
     ) -> Result<Option<String>, Failure> {
         let blobs = self.blobs.as_ref();
-        let input = files::fetch_inputs(blobs, &lease.inputs, &dir.dir).await?;
+        let times = InputTimes::of(self.stage);
+        let input = files::fetch_inputs(blobs, lease, times, &dir.dir).await?;
         if self.info.kind.combines() {
-            manifest::fetch_items(queue, lease, dir, blobs).await?;
+            manifest::fetch_items(queue, lease, times, dir, blobs).await?;
         }
+        times.set_for_directories(&dir.dir).await?;
         Ok(input)
     }
 

@@ -13,7 +13,7 @@ use quorate_work_queue::{
 };
 use std::ffi::OsStr;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +49,11 @@ impl LocalHost {
         leftovers::remove(&dir.join("work"), &dir.join("blobs"));
         forget_killed_worker(&queue).await?;
         await_upgrade(&queue, named).await?;
+        Self::with_queue(dir, queue)
+    }
+
+    /// Opens the blob store of the state with this absolute path.
+    pub(super) fn with_queue(dir: PathBuf, queue: Queue) -> Result<Self> {
         let files = LocalFiles::new(Some(dir.clone()));
         let blobs = Blobs::open(&file_url(&dir.join("blobs")))?;
         Ok(Self {

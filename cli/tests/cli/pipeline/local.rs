@@ -83,7 +83,7 @@ impl Project {
 
 /// Returns the arguments of the command in a message that begins with `quorate START`.
 #[track_caller]
-fn hint<'a>(message: &'a str, start: &str) -> &'a str {
+pub(super) fn hint<'a>(message: &'a str, start: &str) -> &'a str {
     let mut commands = message
         .split('`')
         .filter_map(|it| it.strip_prefix("quorate "));
@@ -121,7 +121,7 @@ fn the_same_command_continues_after_ctrl_c_and_after_a_kill() {
     let first = project.start("first", RUN);
     until("item 2 runs", || project.read("ran") == "1\n2\n");
     assert!(!has_port(first.pid()));
-    for second in [RUN, "pipeline get p --local"] {
+    for second in [RUN, "pipeline retry p --local"] {
         let (_, error) = project.ends(75, second);
         let pid = first.pid().as_raw_nonzero();
         let expected = format!(".quorate is in use by another process (pid {pid})");

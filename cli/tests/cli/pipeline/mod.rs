@@ -5,6 +5,7 @@ mod directory;
 mod docs;
 mod emit;
 mod exclude;
+mod failures;
 mod files;
 mod keys;
 mod library;

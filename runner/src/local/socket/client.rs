@@ -2,12 +2,12 @@
 
 use super::{Address, receive, send};
 use crate::error::{Error, Result};
-use crate::local::{LocalHost, file_url};
+use crate::local::LocalHost;
 use async_trait::async_trait;
 use quorate_core::error::Reason;
 use quorate_work_queue::machine::{Answer, Command, Query, Renewal, Renewed, Reply};
 use quorate_work_queue::service::{ClusterInfo, QueueService, RequestContext};
-use quorate_work_queue::{Blobs, Code, Error as QueueError, Name, Queue};
+use quorate_work_queue::{Code, Error as QueueError, Name, Queue};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,12 +36,7 @@ impl LocalHost {
             dir: dir.clone(),
             own: Mutex::default(),
         };
-        Ok(Self {
-            blobs: Blobs::open(&file_url(&dir.join("blobs")))?,
-            dir,
-            queue: Queue::from_service(Arc::new(client)),
-            turn: Arc::default(),
-        })
+        Self::with_queue(dir, Queue::from_service(Arc::new(client)))
     }
 }
 
