@@ -32,5 +32,7 @@ done
 mkdir -p "$root/etc" "$root/tmp"
 printf 'hosts: files dns\n' > "$root/etc/nsswitch.conf"
 printf 'root:x:0:0:root:/:/nonexistent\nquorate:x:65532:65532:quorate:/tmp:/nonexistent\n' > "$root/etc/passwd"
+# mktemp closes its directory to other users, and the driver vfs of Podman keeps that mode.
+chmod 755 "$root"
 chmod 1777 "$root/tmp"
 tar --sort=name --format=gnu --mtime=@0 --numeric-owner --owner=0 --group=0 -C "$root" -cf "$out" .
