@@ -2,6 +2,7 @@
 """Tests commands that run in images, on the container engine of this host."""
 
 import argparse
+import json
 import os
 import shlex
 import shutil
@@ -107,6 +108,22 @@ def environment(case: Case) -> None:
     case.wait_for_no_container()
 
 
+@short
+def same_variables(case: Case) -> None:
+    """Neither engine adds its own variables or its proxies. Those of the image and of `--env` stay."""
+    proxy = "http://user:password@127.0.0.1:1"
+    proxies = dict.fromkeys(["httpProxy", "httpsProxy", "ftpProxy", "allProxy", "noProxy"], proxy)
+    case.write("docker/config.json", json.dumps({"proxies": {"default": proxies}}))
+    case.env |= {"DOCKER_CONFIG": str(case.dir / "docker"), "http_proxy": proxy, "HTTPS_PROXY": proxy}
+    image = case.engine.image("ENV PATH=/bin", "ENV no_proxy=image")
+    options = [case.engine_option, f"--image={image}", "--stdout=result", "--env=ftp_proxy=own"]
+    case.connect(["work", case.name], *options, "--", "env")
+    lines = case.finished(case.submit(":"), "completed")["result"].splitlines()
+    found = dict(it.split("=", 1) for it in lines if not it.startswith(("WORK_", "TRACEPARENT=")))
+    assert found.pop("HOSTNAME")
+    equal(found, {"PATH": "/bin", "HOME": "/", "no_proxy": "image", "ftp_proxy": "own", "TINI_KILL_PROCESS_GROUP": "1"})
+
+
 @long
 def variables_of_the_engine(case: Case) -> None:
     """The command receives variables that would break the engine's client."""
@@ -149,6 +166,19 @@ def owner_of_outputs(case: Case) -> None:
     equal((file.st_uid, file.st_gid), (4321, 4322))
     (directory / "go").touch()
     equal([it["size"] for it in case.finished(job, "completed")["outputs"]], [5])
+
+
+@long
+def unpacked_archive(case: Case) -> None:
+    """The files of an archive belong to the user of the worker, also with a rootless Podman."""
+    if not os.getuid():
+        raise SkipTest("needs another user than root")
+    case.write("in/film/a", "picture")
+    run("tar", "--owner=4321", "--group=4321", "--mode=700", "-C", case.dir / "in", "-cf", case.dir / "a.tar", "film")
+    image = case.engine.image(files=case.engine.pack({f"/bin/{it}": it for it in ("sh", "tar", "mv")}))
+    case.define({"shell": 'tar -xf "$WORK_INPUT"; mv film/a "$WORK_OUTPUT_DIR/text"'}, image=image)
+    equal(case.result(*case.local, item="a.tar"), "picture")
+    shutil.rmtree(case.dir / ".quorate")
 
 
 # No container outlives its attempt
@@ -454,6 +484,24 @@ def limits(case: Case) -> None:
     equal(int(quota_us) / int(period_us), 0.5)
     check_out_of_memory(case, "2", "3")
     case.wait_for_no_container()
+
+
+@short
+def shared_memory(case: Case) -> None:
+    """`/dev/shm` holds more than the 64 MiB of an engine, with and without a limit."""
+    fill = "dd if=/dev/zero of=/dev/shm/a bs=1M count=80; "
+    limited = {"name": "limited", "shell": fill, "resources": {"memory": "128Mi"}}
+    case.define(limited, {"from": ["limited"], "shell": fill + TO_TEXT + "echo filled"})
+    equal(case.result(*case.local), "filled\n")
+
+
+@long
+def video_encoder(case: Case) -> None:
+    """A stage with a GPU asks for the encoder. The engine leaves out the device, which this host lacks."""
+    case.fault.write_text('for it; do shift; case $it in --gpus* | --device*) ;; *) set -- "$@" "$it";; esac; done')
+    case.define({"shell": TO_TEXT + "show NVIDIA_DRIVER_CAPABILITIES", "resources": {"gpu": 1}})
+    equal(case.result(*case.local), "compute,utility,video\n")
+    equal(case.result(*case.local, "--env=NVIDIA_DRIVER_CAPABILITIES=all"), "all\n")
 
 
 @long

@@ -1,7 +1,8 @@
 //! The containers in which the attempts of a command run. The supervisor of each attempt removes its container.
 
 use super::Image;
-use super::engine::{CALL_MAX, Engine, failed, message};
+use super::engine::{CALL_MAX, Engine, PULL_MAX, failed, message};
+use super::variables::{self, Variables};
 use crate::agent::declared;
 use crate::agent::setup::Setup;
 use quorate_core::error::Error;
@@ -10,7 +11,6 @@ use quorate_core::supervisor::{Isolation, Supervised};
 use quorate_core::types::MonoInstant;
 use quorate_core::{clock, lock};
 use quorate_work_queue::machine::{Failure, RunId, StageResources};
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -24,8 +24,6 @@ const LABEL: &str = "dev.quorate.work-dir";
 const PREFIX: &str = "quorate-";
 /// The file in the directory of the agent that has the variables of its command.
 const ENV_FILE: &str = "variables";
-/// The engines refuse a line of 64 KiB in that file.
-const LINE_BYTES_MAX: usize = 60_000;
 
 const OPTIONS: [&str; 9] = [
     // As process 1, a command would ignore SIGTERM.
@@ -37,9 +35,10 @@ const OPTIONS: [&str; 9] = [
     "--no-healthcheck",
     // After a SIGTERM from an engine that stops, a command might exit with 0 and half a result.
     "--stop-timeout=0",
-    // SELinux, or an engine that maps its users, would deny access to the directory of the attempt.
+    // Podman refuses a size for /dev/shm if its configuration shares that of the host.
+    "--ipc=private",
+    // SELinux would deny access to the directory of the attempt.
     "--security-opt=label=disable",
-    "--userns=host",
 ];
 
 #[derive(Debug)]
@@ -130,8 +129,7 @@ impl Containers {
         let image = self.image(None).await?;
         self.remove_leftovers(setup).await?;
         let unusable = |error: io::Error| Error::invalid(format!("{}: {error}", dir.display()));
-        let lines =
-            String::from_iter(variables(setup).filter_map(|(name, value)| line(name, value)));
+        let lines = variables::file(&setup.env);
         let file = setup.dir.dir.create_file(ENV_FILE);
         file.and_then(|mut file| file.write_all(lines.as_bytes()))
             .map_err(unusable)?;
@@ -163,7 +161,10 @@ impl Containers {
         setup: &Setup,
         image: &Image,
     ) -> io::Result<(Option<ContainerEnd>, String)> {
-        let (dir, deadline) = (setup.dir.path().join("probe"), clock::boottime() + CALL_MAX);
+        // For the first container that keeps the IDs of its user, Podman may copy the whole image.
+        let time_max = self.engine.kept_ids.map_or(CALL_MAX, |_| PULL_MAX);
+        let deadline = clock::boottime() + time_max;
+        let dir = setup.dir.path().join("probe");
         let probe = setup.dir.dir.create_dir("probe")?;
         probe.make_searchable()?;
         let argv = [dir.join("none").into_os_string()];
@@ -197,7 +198,7 @@ impl Containers {
 
     /// Whether the kernel has killed a process of the container in `dir`. Podman 4 tells this only by an empty file.
     pub(in crate::agent) fn has_memory_mark(&self, dir: &Path) -> bool {
-        self.engine.is_podman
+        self.engine.is_podman()
             && dir
                 .join("oom")
                 .symlink_metadata()
@@ -283,38 +284,23 @@ impl Containers {
             engine: self.engine.program.clone().into(),
             name: format!("{PREFIX}{}", path.replace('/', "--")),
         };
-        let (uid, gid) = match &setup.config.user {
-            _ if self.engine.is_rootless => (0, 0),
-            Some(user) => (user.uid, user.gid),
-            None => (
-                rustix::process::geteuid().as_raw(),
-                rustix::process::getegid().as_raw(),
-            ),
-        };
         let mut args = vec![
             "run".to_owned(),
             format!("--name={}", container.name),
             format!("--label={}", label(shared)),
-            format!("--user={uid}:{gid}"),
             format!("--workdir={}", dir.display()),
             // Podman splits this path at commas, so it is relative.
             format!("--env-file=../{ENV_FILE}"),
             mount(dir.as_os_str()),
         ];
         args.extend(OPTIONS.map(str::to_owned));
+        args.extend(self.user(setup));
         args.extend(self.limits(&gpus));
         let files = env.iter().find(|it| it.0 == declared::VARIABLE);
         args.extend(files.map(|it| mount(&it.1) + ",readonly"));
-        // All users can read the arguments of a process, so the client takes the values from its environment.
-        let unwritten = variables(setup).filter(|(name, value)| line(name, value).is_none());
-        env.splice(
-            ..0,
-            unwritten.map(|(name, value)| (name.clone(), value.clone())),
-        );
-        args.extend(
-            env.iter()
-                .map(|it| format!("--env={}", it.0.to_string_lossy())),
-        );
+        let has_gpu = !gpus.1.is_empty();
+        let variables = Variables::new(self.engine.kind, image, has_gpu, &setup.env, &env);
+        args.extend(variables.args);
         args.push(image.id.clone());
 
         let mut all = vec![container.engine.clone()];
@@ -323,21 +309,32 @@ impl Containers {
                 .map(OsString::from)
                 .chain(argv.iter().cloned()),
         );
-        // Podman would pass the worker's proxies to the command, with their passwords.
-        let is_passed = |name: &OsStr| {
-            self.engine.is_podman
-                && name
-                    .to_ascii_lowercase()
-                    .as_encoded_bytes()
-                    .ends_with(b"_proxy")
-        };
-        let own = std::env::vars_os().filter(|it| !is_passed(&it.0));
+        let mut env: Vec<_> = variables::of_client().into_iter().collect();
+        env.extend(variables.values);
         Client {
             argv: all,
-            env: own.chain(env).collect(),
+            env,
             container,
             gpus,
         }
+    }
+
+    /// Returns the options with which the files of a command belong to the user of the worker, or to that of `--user`.
+    fn user(&self, setup: &Setup) -> [String; 2] {
+        // As root of a rootless engine, `tar` and `cp -p` would create files that the worker can neither read nor remove.
+        if let Some((uid, gid)) = self.engine.kept_ids {
+            return [format!("--user={uid}:{gid}"), "--userns=keep-id".to_owned()];
+        }
+        let (uid, gid) = match &setup.config.user {
+            _ if self.engine.is_rootless => (0, 0),
+            Some(user) => (user.uid, user.gid),
+            None => (
+                rustix::process::geteuid().as_raw(),
+                rustix::process::getegid().as_raw(),
+            ),
+        };
+        // An engine that maps its users would deny access to the directory of the attempt.
+        [format!("--user={uid}:{gid}"), "--userns=host".to_owned()]
     }
 
     /// The queue leases no more jobs than the worker has devices for, so the lowest free indexes exist.
@@ -363,8 +360,12 @@ impl Containers {
         if let Some(bytes) = self.resources.memory_bytes() {
             args.extend(["memory", "memory-swap"].map(|it| format!("--{it}={bytes}")));
         }
+        // The default of 64 MiB is too small for the data loaders of PyTorch. Without a limit, this is the default of Linux.
+        let shared_bytes = self.resources.memory_bytes();
+        let shared_bytes = shared_bytes.unwrap_or(self.engine.memory_bytes / 2);
+        args.push(format!("--shm-size={shared_bytes}"));
         let devices = Vec::from_iter(gpus.1.iter().map(u32::to_string));
-        if self.engine.is_podman {
+        if self.engine.is_podman() {
             args.extend(
                 devices
                     .iter()
@@ -391,15 +392,4 @@ fn label(dir: &Path) -> String {
 fn mount(dir: &OsStr) -> String {
     let dir = dir.to_string_lossy().replace('"', "\"\"");
     format!("--mount=type=bind,\"source={dir}\",\"target={dir}\"")
-}
-
-/// Returns the last value of each variable of the command.
-fn variables(setup: &Setup) -> impl Iterator<Item = (&OsString, &OsString)> {
-    BTreeMap::from_iter(setup.env.iter().map(|(name, value)| (name, value))).into_iter()
-}
-
-/// Returns the line of a variable in [`ENV_FILE`], if it can have one. There, `PATH` or `HOME` has no effect on the client.
-fn line(name: &OsStr, value: &OsStr) -> Option<String> {
-    let line = format!("{}={}", name.to_str()?, value.to_str()?);
-    (line.len() < LINE_BYTES_MAX && !line.contains(['\n', '\r'])).then(|| line + "\n")
 }

@@ -11,23 +11,34 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The time limit of a call that needs no network.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(120);
 /// The time limit of a pull. An image can have tens of gigabytes.
-const PULL_MAX: Duration = Duration::from_secs(6 * 3600);
+pub(super) const PULL_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The part of an engine's message that an error shows.
 const MESSAGE_CHARS_MAX: usize = 600;
+
+/// The command line that an engine understands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Docker,
+    Podman,
+    /// Podman before version 4, which cannot remove the variables that it adds.
+    OldPodman,
+}
 
 /// An engine that has responded.
 #[derive(Debug)]
 pub(super) struct Engine {
     pub(super) program: PathBuf,
-    pub(super) is_podman: bool,
+    pub(super) kind: Kind,
     /// Whether root in a container is the user of this process.
     pub(super) is_rootless: bool,
+    /// The user and the group of a rootless Podman that has further IDs for its containers.
+    pub(super) kept_ids: Option<(u64, u64)>,
     /// The size of its host, which can be a virtual machine.
     pub(super) millicpus: u64,
     pub(super) memory_bytes: u64,
@@ -74,7 +85,8 @@ impl Engine {
                 .is_some_and(|it| it.contains("linuxkit"));
         Ok(Self {
             program,
-            is_podman: host.is_object(),
+            kind: kind(&info),
+            kept_ids: kept_ids(host),
             is_rootless: is_desktop
                 || host["security"]["rootless"] == true
                 || options.any(|it| it == "name=rootless"),
@@ -83,6 +95,10 @@ impl Engine {
             gpus: Mutex::default(),
             probed: Mutex::default(),
         })
+    }
+
+    pub(super) fn is_podman(&self) -> bool {
+        self.kind != Kind::Docker
     }
 
     /// Returns the output of a call, or the reason for its failure.
@@ -110,7 +126,12 @@ impl Engine {
             (None, true) => hex(&Sha256::digest(parts.to_string())),
             (None, false) => id.clone(),
         };
+        let entries = image["Config"]["Env"].as_array().into_iter().flatten();
+        let env = entries
+            .filter_map(|entry| entry.as_str()?.split_once('='))
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         Some(Image {
+            env: Arc::new(env.collect()),
             id,
             content,
             is_unpinned: false,
@@ -145,6 +166,28 @@ impl Engine {
     }
 }
 
+fn kind(info: &Value) -> Kind {
+    if !info["host"].is_object() {
+        return Kind::Docker;
+    }
+    let version = info["version"]["Version"].as_str().unwrap_or_default();
+    match version.split_once('.') {
+        Some(("1" | "2" | "3", _)) => Kind::OldPodman,
+        _ => Kind::Podman,
+    }
+}
+
+/// Returns [`Engine::kept_ids`]. Without further IDs, Podman refuses `keep-id`, and no file can get another owner.
+fn kept_ids(host: &Value) -> Option<(u64, u64)> {
+    let own = |map: &str| {
+        let ranges = host["idMappings"][map].as_array()?;
+        let root = ranges.iter().find(|range| range["container_id"] == 0)?;
+        root["host_id"].as_u64().filter(|_| ranges.len() > 1)
+    };
+    let ids = own("uidmap").zip(own("gidmap"));
+    ids.filter(|_| host["security"]["rootless"] == true)
+}
+
 pub(super) fn failed(reason: &str) -> Error {
     Error::invalid(format!("the container engine failed: {reason}"))
 }
@@ -168,5 +211,26 @@ async fn call(program: &Path, args: &[&str], time_max: Duration) -> Result<Strin
         (true, _) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         (false, true) => Err(output.status.to_string()),
         (false, false) => Err(message(&String::from_utf8_lossy(&output.stderr))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rootless_podman_with_further_ids_keeps_those_of_its_user() {
+        let own = json!({"container_id": 0, "host_id": 1000, "size": 1});
+        let further = json!({"container_id": 1, "host_id": 100_000, "size": 65_536});
+        for (is_rootless, map, expected) in [
+            (true, json!([own, further]), Some((1000, 1000))),
+            (true, json!([own]), None),
+            (false, json!([own, further]), None),
+            (false, Value::Null, None),
+        ] {
+            let maps = json!({"uidmap": map, "gidmap": map});
+            let host = json!({"security": {"rootless": is_rootless}, "idMappings": maps});
+            assert_eq!(kept_ids(&host), expected, "{host}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 mod container;
 mod engine;
 mod memory;
+mod variables;
 
 pub(super) use container::{Containers, Gpus};
 pub(super) use memory::MemoryWatch;
@@ -57,6 +58,8 @@ pub(super) struct Image {
     pub(super) content: String,
     /// Whether other images can have the same `content`.
     pub(super) is_unpinned: bool,
+    /// Its `ENV`, if an engine runs it.
+    env: Arc<BTreeMap<String, String>>,
 }
 
 impl Images {
@@ -166,9 +169,9 @@ impl Place {
             Self::Inside { own, .. } => {
                 let digest = pinned_digest(&own.reference);
                 Ok(Image {
-                    id: String::new(),
                     content: digest.unwrap_or(&own.reference).to_owned(),
                     is_unpinned: digest.is_none(),
+                    ..Image::default()
                 })
             }
         }
