@@ -106,10 +106,10 @@ class Case:
         [text] = out.glob("*text")
         return text.read_text()
 
-    def start(self, *arguments: object) -> Process:
+    def start(self, *arguments: object, out: Path | None = None) -> Process:
         """Starts `quorate` in its own process group, as a terminal does."""
         command = ["setsid", "env", "--default-signal=INT", "-C", self.dir, self.quorate, *arguments]
-        return spawn(self.stack, command, self.log, self.env)
+        return spawn(self.stack, command, self.log, self.env, out)
 
     def connect(self, subcommand: list[str], *arguments: str) -> Process:
         """Starts a worker, and waits until it asks for jobs."""

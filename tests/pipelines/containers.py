@@ -4,6 +4,7 @@
 import argparse
 import json
 import os
+import select
 import shlex
 import shutil
 import signal
@@ -179,6 +180,97 @@ def unpacked_archive(case: Case) -> None:
     case.define({"shell": 'tar -xf "$WORK_INPUT"; mv film/a "$WORK_OUTPUT_DIR/text"'}, image=image)
     equal(case.result(*case.local, item="a.tar"), "picture")
     shutil.rmtree(case.dir / ".quorate")
+
+
+# The end of the output
+
+# The buffers of Docker 20.10 hold about 1.36 MB. A command with a little more exits although they are full.
+BEYOND_BUFFERS = (1_360_000, 1_420_000, 1_480_000)
+
+
+def submit_waiting(case: Case, script: str) -> str:
+    return case.submit(f': > "$WORK_JOB_ID"; until [ -e go ]; do sleep 0.05; done; {script}')
+
+
+def submit_output(case: Case, size: int) -> str:
+    return submit_waiting(case, f"dd if=/dev/zero bs={size} count=1 2> /dev/null | tr '\\0' x")
+
+
+def start_with_pipe(case: Case, slots: int, *options: str) -> tuple[Process, int]:
+    """Starts a worker with `--stdout log`. Also returns the other end of its stdout."""
+    os.mkfifo(pipe := case.base / "pipe")
+    reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+    case.stack.callback(os.close, reader)
+    options += (case.engine_option, f"--image={case.red}", "--stdout=log", f"--slots={slots}", "--kill-grace=200ms")
+    return case.start("work", case.name, *options, "--", "sh", "-c", '. "$WORK_ITEM_FILE"', out=pipe), reader
+
+
+@short
+def paused_reader(case: Case) -> None:
+    """A reader of `--stdout log` that pauses gets all output, and no job is completed before that."""
+    _, reader = start_with_pipe(case, len(BEYOND_BUFFERS))
+    jobs = [submit_output(case, size) for size in BEYOND_BUFFERS]
+    for job in jobs:
+        (case.wait_for_file(job) / "go").touch()
+    case.wait_for_no_container()
+    equal([case.job(job)["state"] for job in jobs], ["leased"] * len(jobs))
+    missing = sum(BEYOND_BUFFERS)
+    while missing and select.select([reader], [], [], TIMEOUT)[0] and (chunk := os.read(reader, missing)):
+        missing -= len(chunk)
+    equal(missing, 0)
+    for job in jobs:
+        case.finished(job, "completed")
+
+
+@long
+def slow_reader_of_an_adapter(case: Case) -> None:
+    """The lines that an adapter converts are complete too."""
+    case.write("adapters.toml", "logs = true")
+    counts = range(1_300, 1_550, 25)
+    _, reader = start_with_pipe(case, len(counts), "--adapters-file=adapters.toml")
+    line = "#" * 999
+    jobs = [submit_waiting(case, f"i=0; while [ $((i += 1)) -le {it} ]; do echo '{line}'; done") for it in counts]
+    for directory in [case.wait_for_file(job) for job in jobs]:
+        (directory / "go").touch()
+    missing, slow_until = sum(counts) * len(line), time.monotonic() + 10
+    while missing and select.select([reader], [], [], TIMEOUT)[0] and (chunk := os.read(reader, 4096)):
+        missing -= chunk.count(b"#")
+        if time.monotonic() < slow_until:
+            time.sleep(0.2)
+    equal(missing, 0)
+
+
+@long
+def stopped_reader(case: Case) -> None:
+    """Output that nobody reads prevents neither a cancellation nor a shutdown."""
+    worker, _ = start_with_pipe(case, len(BEYOND_BUFFERS), "--lease=8s")
+    jobs = [submit_output(case, size) for size in BEYOND_BUFFERS]
+    for job in jobs:
+        (case.wait_for_file(job) / "go").touch()
+    case.wait_for_no_container()
+    case.call("jobs", "cancel", jobs[0])
+    case.finished(jobs[0], "cancelled")
+    worker.terminate()
+    equal(worker.wait(TIMEOUT), 0)
+    equal([(case.job(job)["state"], case.job(job)["failures"]) for job in jobs[1:]], [("ready", 0)] * 2)
+
+
+@long
+def paused_worker(case: Case) -> None:
+    """The result in stdout is complete, although the worker is stopped while the command exits."""
+    # The size of the buffers varies with the timing.
+    sizes = list(range(1_300_000, 1_550_000, 25_000))
+    worker = case.worker(f"--slots={len(sizes)}", "--lease=1h")
+    jobs = [submit_output(case, size) for size in sizes]
+    directories = [case.wait_for_file(job) for job in jobs]
+    worker.send_signal(signal.SIGSTOP)
+    for directory in directories:
+        (directory / "go").touch()
+    # Docker discards the remaining output 2 s after an exit.
+    time.sleep(8)
+    worker.send_signal(signal.SIGCONT)
+    # The result is a JSON string, in a file.
+    equal([case.finished(job, "completed")["outputs"][0]["size"] - 2 for job in jobs], sizes)
 
 
 # No container outlives its attempt

@@ -40,6 +40,7 @@
 
 mod attempt;
 mod cache;
+mod capture;
 mod cause;
 mod checkpoint;
 mod config;

@@ -14,7 +14,7 @@ const LAST_CHUNKS_MAX: usize = 130;
 /// Receives the output of commands while they run.
 pub trait OutputObserver: Debug + Send + Sync {
     /// Starts to observe one stream of an attempt: `stdout`, `stderr`, or `output` if the two are combined. A slow observer slows
-    /// down the command, but not the end of its attempt.
+    /// down the command, but not the end of its attempt. With a container, it delays that end instead.
     fn observe(&self, lease: &Lease, stream: &'static str, chunks: mpsc::Receiver<Bytes>);
 }
 
