@@ -118,6 +118,13 @@ impl RunBuilder {
         self
     }
 
+    /// Passes a variable such as a token to the commands of a local run. Another value repeats no job, and logs, errors and
+    /// progress show `***` instead of it. [`RunBuilder::start`] fails if the value is empty.
+    pub fn secret(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
+        self.workers.secrets.insert(name.into(), value.into());
+        self
+    }
+
     /// Sets the jobs of each stage that a local run executes concurrently, from 1 to 1,000. The default is the number of cores.
     pub fn slots(mut self, slots: usize) -> Self {
         self.workers.slots = Some(slots);
@@ -242,6 +249,11 @@ impl RunBuilder {
         if !self.runner.is_local() && (slots.is_some() || !env.is_empty()) {
             return Err(Error::usage(
                 "slots and env apply only to a local runner; on a cluster, pass them to `quorate pipeline work`",
+            ));
+        }
+        if !self.runner.is_local() && !self.workers.secrets.is_empty() {
+            return Err(Error::usage(
+                "a secret applies only to a local runner; on a cluster, pass it to `quorate pipeline work`",
             ));
         }
         if slots.is_some_and(|slots| slots == 0 || slots > SLOTS_MAX.into()) {

@@ -158,6 +158,23 @@ fn a_dropped_run_continues_and_later_runs_wait_for_it() {
 }
 
 #[test]
+fn a_secret_reaches_the_commands_and_is_in_no_key() {
+    in_project(
+        "a_secret_reaches_the_commands_and_is_in_no_key",
+        true,
+        async {
+            let runner = Runner::local("state").await.unwrap();
+            let first = copy(&runner).secret("SUFFIX", "hunter2");
+            assert!(!format!("{first:?}").contains("hunter2"));
+            assert_eq!(finish(first).await.executed, 2);
+            let second = finish(copy(&runner).secret("SUFFIX", "other")).await;
+            assert_eq!(second.executed, 0);
+            assert_eq!(read("out/a.copy"), "Ahunter2");
+        },
+    );
+}
+
+#[test]
 fn a_state_has_one_runner_until_its_queue_is_shut_down() {
     in_project(
         "a_state_has_one_runner_until_its_queue_is_shut_down",
@@ -235,6 +252,12 @@ fn each_mistake_is_refused_before_a_run_starts() {
             ),
             (
                 copy(&cluster).slots(1),
+                ErrorKind::Usage,
+                "only to a local runner",
+            ),
+            (copy(&local).secret("A", ""), ErrorKind::Config, "is empty"),
+            (
+                copy(&cluster).secret("A", "b"),
                 ErrorKind::Usage,
                 "only to a local runner",
             ),

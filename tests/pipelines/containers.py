@@ -125,6 +125,23 @@ def same_variables(case: Case) -> None:
     equal(found, {"PATH": "/bin", "HOME": "/", "no_proxy": "image", "ftp_proxy": "own", "TINI_KILL_PROCESS_GROUP": "1"})
 
 
+@short
+def secret(case: Case) -> None:
+    """A secret is in no command line, in no file of the worker, and in no log."""
+    case.env["TOKEN"] = "hunter2"
+    options = [case.engine_option, f"--image={case.red}", "--stdout=log", "--secret=TOKEN"]
+    worker = case.connect(["work", case.name], *options, "--", "sh", "-c", '. "$WORK_ITEM_FILE"')
+    wait = ": > started; until [ -e go ]; do sleep 0.05; done; "
+    job = case.submit(wait + 'echo "out $TOKEN ${#TOKEN}"; echo "denied $TOKEN" >&2; exit 1')
+    directory = case.wait_for_file("started")
+    files = "".join(it.read_text() for it in directory.parent.iterdir() if it.is_file())
+    assert "hunter2" not in case.calls.read_text() + command_line(supervisor(worker)) + files
+    (directory / "go").touch()
+    [attempt] = case.finished(job, "dead")["attempts"]
+    contains(attempt["error"], "denied ***")
+    contains(case.log.read_text(), "out *** 7")
+
+
 @long
 def variables_of_the_engine(case: Case) -> None:
     """The command receives variables that would break the engine's client."""

@@ -13,7 +13,7 @@ use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, ops, telemetry};
 use quorate_core::types::Name;
 use quorate_runner::agent::{
-    self, DisplayMode, Images, JobExecutor, StartError, StdoutUse, User, supervisor,
+    self, DisplayMode, Images, JobExecutor, Secrets, StartError, StdoutUse, User, supervisor,
 };
 use quorate_work_queue::server::VERSION;
 use quorate_work_queue::{CancellationToken, Queue, WorkerReport};
@@ -42,7 +42,7 @@ macro_rules! contract {
         "The command has no shell unless it names one. It runs in a new directory that is
 removed afterwards, so paths in its arguments must be absolute. Of the worker's
 own variables, it receives PATH, HOME, LANG and TMPDIR, and those that --env
-names. The job adds these:
+and --secret name. The job adds these:
 
   WORK_ITEM_FILE       the payload
   WORK_INPUT_DIR       the input files
@@ -98,7 +98,7 @@ pub(crate) struct Work {
     )]
     command: Vec<OsString>,
     /// Post each payload to this endpoint on this host instead
-    #[arg(long, value_name = "URL", conflicts_with_all = ["env", "user", "stdout", "image"])]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["env", "secret", "user", "stdout", "image"])]
     http: Option<String>,
     /// Run each attempt in a container of this image, with Docker or Podman
     #[arg(long, value_name = "IMAGE")]
@@ -125,6 +125,9 @@ pub(super) struct WorkerOptions {
     /// Pass this variable to the command, with the worker's value or this one; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<OsString>,
+    /// Pass this variable to the command, but keep it out of the cache key and mask it in logs; can be repeated
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<OsString>,
     /// Run the command as this user, which requires root
     #[arg(long, visible_alias = "uid", value_name = "NAME|UID[:GID]")]
     user: Option<User>,
@@ -197,6 +200,7 @@ impl WorkerOptions {
         ) -> Result<WorkerReport, StartError>,
     ) -> Outcome {
         let settings = &connect::settings(&self.flags)?;
+        let secrets = Secrets::from_environment(&self.secret).map_err(Failure::config)?;
         telemetry::init(settings, Destination::Stderr, "quorate-worker")?;
         supervisor::adopt_orphans().map_err(cannot_start)?;
         let runtime = tokio::runtime::Runtime::new().map_err(cannot_start)?;
@@ -206,6 +210,7 @@ impl WorkerOptions {
             let provides = self.provides.join(" ").parse()?;
             let mut config = self.config(agent::Config::new(name, task), settings);
             config.provides = provides;
+            config.set_secrets(secrets);
             let logs = Logs::new(config.slots);
             let adapters = start_adapters(settings, &mut config, &logs).await?;
             let spec = adapters.attach(ContainerSpec::new(Pattern::WorkQueue, "work", VERSION));

@@ -87,6 +87,7 @@ fn worker(command: &str) -> Page {
             &[
                 "stdout",
                 "env",
+                "secret",
                 "user",
                 "work-dir",
                 "kill-grace",
@@ -220,7 +221,7 @@ fn pipeline_pages() -> Vec<Page> {
             .section("What runs again", &["dry-run", "resume", "from", "key"])
             .section(
                 "On this host, without a server",
-                &["local", "slots", "provides", "env", "engine"],
+                &["local", "slots", "provides", "env", "secret", "engine"],
             ),
         worker("pipeline work").section("Containers", &["engine", "in-image", "image-env"]),
         client_with_files("pipeline apply"),

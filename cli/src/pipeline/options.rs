@@ -1,9 +1,10 @@
 //! The groups of flags that describe a run, and their values for the runner.
 
-use crate::errors::Outcome;
+use crate::errors::{Failure, Outcome};
 use crate::parse;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use quorate_runner::agent::Secrets;
 use quorate_runner::choice::ResumeOptions;
 use quorate_runner::inputs::Items;
 use quorate_runner::local::SLOTS_MAX;
@@ -94,6 +95,9 @@ pub(crate) struct LocalOptions {
     /// With --local: pass this variable to the commands, with its present value or this one; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]", requires = "local")]
     env: Vec<OsString>,
+    /// With --local: pass this variable to the commands, but keep it out of the cache key and mask it in logs; can be repeated
+    #[arg(long, value_name = "NAME", requires = "local")]
+    secret: Vec<OsString>,
     /// With --local: the container engine for images; by default the first of docker and podman that works
     #[arg(long, value_name = "PROGRAM", requires = "local")]
     engine: Option<OsString>,
@@ -109,6 +113,7 @@ impl LocalOptions {
                 .iter()
                 .filter_map(|text| parse::variable(text))
                 .collect(),
+            secrets: Secrets::from_environment(&self.secret).map_err(Failure::config)?,
             engine: self.engine.clone(),
         })
     }

@@ -97,7 +97,7 @@ impl<'a> Attempt<'a> {
             .map_err(cannot_start("cannot create the work directory"))?;
         let result = self.run_in(&dir).await;
         dir.remove().await;
-        result
+        result.map_err(|failure| self.setup.mask.failure(failure))
     }
 
     async fn run_in(&self, dir: &AttemptDir) -> Result<Settlement, Failure> {
@@ -382,6 +382,7 @@ impl<'a> Attempt<'a> {
         let read = move || lock(&tail).poll();
         match blocking(read).await {
             Ok(Some(progress)) => {
+                let progress = self.setup.mask.progress(progress);
                 self.entry.progress(&progress);
                 self.context.report(progress);
             }

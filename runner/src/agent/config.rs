@@ -1,6 +1,6 @@
 //! The configuration of an agent.
 
-use super::{DisplayMode, Helper, OutputObserver, User};
+use super::{DisplayMode, Helper, OutputObserver, Secrets, User};
 use crate::hashes::LocalFiles;
 use quorate_work_queue::internal::StandIns;
 use quorate_work_queue::service::ClusterInfo;
@@ -51,6 +51,8 @@ pub struct Config {
     pub work_dir: PathBuf,
     /// Variables that the command receives in addition to `PATH`, `HOME`, `LANG` and `TMPDIR`.
     pub env: Vec<(OsString, OsString)>,
+    /// Further variables, which are in no key, and are masked in logs.
+    pub secrets: Secrets,
     /// The user as whom commands run, instead of the user of this process.
     pub user: Option<User>,
     /// URL of the blob store, as for [`Blobs::open`]. Without one, jobs can have neither inputs nor outputs.
@@ -94,6 +96,7 @@ impl Config {
                 rustix::process::geteuid().as_raw(),
             ),
             env: Vec::new(),
+            secrets: Secrets::default(),
             user: None,
             blobs: None,
             local_files: None,
@@ -118,6 +121,12 @@ impl Config {
             .clone()
             .map(|files| files as Arc<dyn StandIns>);
         Ok(Some(Blobs::open(url)?.with_stand_ins(stand_ins)))
+    }
+
+    /// Sets the secrets, and removes their names from [`Config::env`], where their values would be in the keys.
+    pub fn set_secrets(&mut self, secrets: Secrets) {
+        self.env.retain(|(name, _)| !secrets.contains(name));
+        self.secrets = secrets;
     }
 }
 

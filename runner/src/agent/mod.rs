@@ -5,7 +5,7 @@
 //!
 //! The command is an argument vector from the agent's configuration, never a shell command and never part of the
 //! payload. It runs in a separate directory, which is removed afterwards. Of the agent's environment, it receives only
-//! `PATH`, `HOME`, `LANG` and `TMPDIR`, and the variables in [`Config::env`]. The job adds these:
+//! `PATH`, `HOME`, `LANG` and `TMPDIR`, and the variables in [`Config::env`] and [`Config::secrets`]. The job adds these:
 //!
 //! | Variable | Content |
 //! |---|---|
@@ -62,6 +62,7 @@ mod process;
 mod progress;
 mod quarantine;
 mod scripts;
+mod secrets;
 mod setup;
 mod shell;
 mod stage;
@@ -91,6 +92,7 @@ pub use quorate_core::supervisor::{self, Helper};
 pub(crate) use scripts::has_extension as has_script_extension;
 pub(crate) use scripts::{has_unchecked_pipe, undeclared_modules};
 pub use scripts::{script_paths, undeclared_files};
+pub use secrets::{SecretError, Secrets};
 pub use shell::{JobShell, ShellRequest};
 pub use user::User;
 

@@ -55,7 +55,7 @@ impl Process {
             let launch = Launch {
                 argv: setup.argv.clone(),
                 dir: dir.path().into(),
-                env: [setup.env.clone(), of_job].concat(),
+                env: [setup.env.clone(), setup.config.secrets.variables(), of_job].concat(),
             };
             let files = [stdout, stderr];
             (setup.supervisors.start(launch, deadline, files).await, None)

@@ -2,6 +2,7 @@
 
 use super::declared::DeclaredFiles;
 use super::image::Place;
+use super::secrets::Mask;
 use super::workdir::AgentDir;
 use super::{Config, StartError, User};
 use quorate_core::error::{Code, Error};
@@ -20,8 +21,9 @@ pub(super) struct Setup {
     pub(super) config: Config,
     pub(super) place: Arc<Place>,
     pub(super) argv: Vec<OsString>,
-    /// The environment of the command, without the variables of the job.
+    /// The environment of the command, without its secrets and the variables of the job.
     pub(super) env: Vec<(OsString, OsString)>,
+    pub(super) mask: Mask,
     pub(super) helper: Helper,
     pub(super) supervisors: Arc<Pool>,
     pub(super) dir: AgentDir,
@@ -53,6 +55,7 @@ impl Setup {
         Ok(Self {
             argv: full,
             env: environment(config, &place),
+            mask: config.secrets.mask(),
             place,
             supervisors: Pool::new(helper.clone(), isolation(config)),
             helper,

@@ -1,6 +1,6 @@
 //! The workers of a local run, which execute all stages of a pipeline in this process.
 
-use crate::agent::{self, Images, JobExecutor};
+use crate::agent::{self, Images, JobExecutor, Secrets};
 use crate::choice::key::Env;
 use crate::definition::Definition;
 use crate::error::{Error, Result};
@@ -18,6 +18,8 @@ pub struct WorkerOptions {
     pub provides: Resources,
     /// The variables that the commands receive.
     pub env: Vec<(OsString, OsString)>,
+    /// Further variables, which are in no key, and are masked in logs.
+    pub secrets: Secrets,
     /// The program of the container engine.
     pub engine: Option<OsString>,
 }
@@ -62,6 +64,8 @@ impl LocalWorkers {
         config.slots = options.slots.unwrap_or(config.slots);
         config.provides = options.provides;
         config.env = options.env;
+        options.secrets.check().map_err(Error::config)?;
+        config.set_secrets(options.secrets);
         let mut images = Images::with_program(options.engine);
         images.fits_slots = options.slots.is_none();
         Ok(Self {

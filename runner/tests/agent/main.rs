@@ -12,6 +12,7 @@ mod outcomes;
 mod processes;
 mod progress;
 mod project;
+mod secrets;
 mod supervisors;
 
 use bytes::Bytes;

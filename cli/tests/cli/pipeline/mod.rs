@@ -15,6 +15,7 @@ mod origin;
 mod resume;
 mod runs;
 mod scripts;
+mod secrets;
 mod stages;
 mod supervisor;
 mod watch_dir;

@@ -1,7 +1,7 @@
 //! Connects the standard output and the standard error of a command to its log, its result, and the readers outside the worker.
 //!
 //! ```text
-//! pipe ─▶ backlog, for a container with a reader ─▶ log, observer, or the stdout of the worker
+//! pipe ─▶ backlog, for a container with a reader ─▶ mask, with secrets ─▶ log, observer, or the stdout of the worker
 //! ```
 
 mod backlog;
@@ -11,6 +11,7 @@ mod log;
 use super::StdoutUse;
 use super::files::CAPTURED_BYTES_MAX;
 use super::output::OutputCopy;
+use super::secrets::Masked;
 use super::setup::Setup;
 use super::streams::Combined;
 use chunks::{Chunks, Stream};
@@ -112,7 +113,7 @@ impl Capture {
     /// Returns the standard output for [`StdoutUse::Log`].
     fn pass_on(&mut self, setup: &Setup, lease: &Lease) -> io::Result<OwnedFd> {
         let copy = self.copy(setup, lease, "stdout");
-        if copy.is_none() && !self.has_backlog {
+        if copy.is_none() && !self.has_backlog && setup.mask.is_empty() {
             return io::stdout().as_fd().try_clone_to_owned();
         }
         let (stdout, stream) = self.log_pipe(setup)?;
@@ -125,7 +126,7 @@ impl Capture {
         Ok(stdout)
     }
 
-    /// Returns the standard output for [`StdoutUse::Result`].
+    /// Returns the standard output for [`StdoutUse::Result`]. A result is data, like an output file, so it is not masked.
     fn keep_result(&mut self, setup: &Setup) -> io::Result<OwnedFd> {
         let result = Log::new(RESULT_BYTES_MAX);
         self.result = Some(result.clone());
@@ -148,6 +149,9 @@ impl Capture {
             let (buffered, reading) = backlog::read_ahead(Chunks::new(stream, &self.exited));
             self.spawn(reading);
             stream = buffered;
+        }
+        if !setup.mask.is_empty() {
+            stream = Box::new(Masked::new(stream, setup.mask.clone()));
         }
         Ok((input, stream))
     }

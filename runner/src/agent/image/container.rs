@@ -298,8 +298,10 @@ impl Containers {
         args.extend(self.limits(&gpus));
         let files = env.iter().find(|it| it.0 == declared::VARIABLE);
         args.extend(files.map(|it| mount(&it.1) + ",readonly"));
+        // A secret is not written to the file, which would remain after a crash.
+        let private = [setup.config.secrets.variables(), env].concat();
         let has_gpu = !gpus.1.is_empty();
-        let variables = Variables::new(self.engine.kind, image, has_gpu, &setup.env, &env);
+        let variables = Variables::new(self.engine.kind, image, has_gpu, &setup.env, &private);
         args.extend(variables.args);
         args.push(image.id.clone());
 

@@ -1,0 +1,97 @@
+//! Tests that the value of `--secret` reaches commands, but neither a key nor anything that is stored or printed.
+
+use super::local::Project;
+use crate::support::{quorate, text};
+use quorate_harness::clean_command;
+use serde_json::json;
+use std::path::Path;
+
+const RUN: &str = "pipeline run p.yaml 1 2 --local --slots 1 --env DIR --secret TOKEN";
+const FIRST: &str = "first-token\n  second line of it\n";
+
+/// Runs `quorate` with this value of `TOKEN`. Returns its exit code and all its output.
+fn run(project: &Project, line: &str, token: Option<&str>) -> (Option<i32>, String) {
+    let mut command = clean_command(&quorate());
+    command.args(line.split(' ')).current_dir(project.path(""));
+    command.env("DIR", project.path("")).env_remove("TOKEN");
+    command.envs(token.map(|value| ("TOKEN", value)));
+    let output = command.output().unwrap();
+    let printed = text(&output.stdout) + &text(&output.stderr);
+    (output.status.code(), printed)
+}
+
+fn project(edition: Option<u32>, script: &str) -> Project {
+    let project = Project::new(&[]);
+    let stage = json!({"name": "a", "command": ["sh", "-c", script], "job": {"max_attempts": 1}});
+    let mut file = json!({"stages": [stage]});
+    if let Some(edition) = edition {
+        file["edition"] = edition.into();
+    }
+    project.write("p.yaml", &file.to_string());
+    project
+}
+
+/// Returns the contents of all files below a directory.
+fn contents(path: &Path) -> String {
+    let Ok(entries) = std::fs::read_dir(path) else {
+        return String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+    };
+    entries
+        .map(|entry| contents(&entry.unwrap().path()))
+        .collect()
+}
+
+#[test]
+fn a_new_value_repeats_no_job() {
+    // In edition 1, only the key of the run prevents that.
+    for edition in [None, Some(2)] {
+        let project = project(edition, r#"printf %s "$TOKEN" >> "$DIR/ran""#);
+        let also_in_env = format!("{RUN} --env TOKEN");
+        for (line, token) in [(RUN, FIRST), (RUN, "second"), (&also_in_env, "third")] {
+            let (code, printed) = run(&project, line, Some(token));
+            assert_eq!(code, Some(0), "{printed}");
+            assert_eq!(project.read("ran"), FIRST.repeat(2));
+        }
+    }
+}
+
+#[test]
+fn the_value_is_neither_stored_nor_printed() {
+    // The value is indented, interrupted by the other stream, and divided by a color.
+    let script = r#"echo "1/2 files with $TOKEN" > "$WORK_PROGRESS_FILE"
+        echo "$TOKEN" | sed 's/^/> /'
+        printf first- ; sleep 0.1; echo between >&2; sleep 0.1; printf token
+        test "$(cat "$WORK_ITEM_FILE")" = 1 && exit 0
+        printf 'denied: first\033[0m-token\n' >&2; exit 1"#;
+    let project = project(Some(2), script);
+    let (code, printed) = run(&project, RUN, Some(FIRST));
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(printed.contains("denied: ***"), "{printed}");
+    let stored = contents(&project.path(".quorate"));
+    assert!(stored.contains("> ***\n>   ***\n"));
+    assert!(!stored.contains("first-between"));
+    for part in ["first-token", "line of it"] {
+        assert!(!stored.contains(part) && !printed.contains(part), "{part}");
+    }
+}
+
+#[test]
+fn a_secret_without_a_value_is_refused_by_each_command() {
+    let project = project(Some(2), "true");
+    for command in [
+        "pipeline run p.yaml 1 --local --secret NAME",
+        "pipeline work p.yaml --servers http://127.0.0.1:1 --secret NAME",
+        "work q --servers http://127.0.0.1:1 --secret NAME -- true",
+    ] {
+        for (name, token, problem) in [
+            ("TOKEN", None, "the secret TOKEN is not set"),
+            ("TOKEN", Some(""), "the secret TOKEN is empty"),
+            ("TOKEN=hunter2", None, "pass only its name"),
+        ] {
+            let (code, printed) = run(&project, &command.replace("NAME", name), token);
+            assert_eq!(code, Some(78), "{printed}");
+            assert!(printed.contains(problem), "{printed}");
+            assert!(!printed.contains("hunter2"), "{printed}");
+        }
+    }
+}
