@@ -60,9 +60,8 @@ class PipelinesTest(unittest.TestCase):
         )
         self.assertRegex(" ".join(worker["args"]), f"^{start} --slots 3 .* --env=A --provides gpu=3$")
         self.assertEqual(worker["resources"]["limits"], {"cpu": "1500m", "memory": "4864Mi", "nvidia.com/gpu": 3})
-        self.assertEqual(
-            [it["mountPath"] for it in worker["volumeMounts"] if "quorate" not in it["mountPath"]], ["/tmp"]
-        )
+        mounts = [it["mountPath"] for it in worker["volumeMounts"] if "quorate" not in it["mountPath"]]
+        self.assertEqual(mounts, ["/tmp", "/dev/shm"])
         self.assertIn("/queues/films--encode/scaling?slots=3", json.dumps(found["ScaledObject/quorate-films-encode"]))
 
     def test_a_pod_has_the_limits_of_the_largest_job_of_its_queue(self):
@@ -78,6 +77,24 @@ class PipelinesTest(unittest.TestCase):
             (pod,) = workers(films(file(*stages), stages={"s0": own})).values()
             self.assertEqual(containers(pod)[-1]["resources"].get("limits"), expected)
 
+    def test_shared_memory_can_use_the_memory_of_all_slots_unless_the_values_mount_it(self):
+        mine = {"name": "mine", "emptyDir": {"sizeLimit": "1Gi"}}
+        mounted = {"volumes": [mine], "volumeMounts": [{"name": "mine", "mountPath": "/dev/shm/"}]}
+        for resources, own, expected in [
+            ({}, {}, {"medium": "Memory"}),
+            ({"memory": "1Gi"}, {"slots": 2}, {"medium": "Memory", "sizeLimit": "2048Mi"}),
+            ({"memory": "1Gi"}, mounted, mine["emptyDir"]),
+        ]:
+            (pod,) = workers(films(file({"resources": resources}), stages={"a": own})).values()
+            (mount,) = (it for it in containers(pod)[-1]["volumeMounts"] if "shm" in it["mountPath"])
+            self.assertIn({"name": mount["name"], "emptyDir": expected}, pod["spec"]["volumes"])
+
+    def test_only_the_variables_in_secret_env_leave_the_key(self):
+        old, new = ({"name": it, "valueFrom": {"secretKeyRef": {"name": "s", "key": it}}} for it in ("OLD", "NEW"))
+        (pod,) = workers(films(file({}), stages={"a": {"env": [old], "secretEnv": [new]}})).values()
+        worker = containers(pod)[-1]
+        self.assertEqual((worker["args"][-2:], worker["env"]), (["--env=OLD", "--secret=NEW"], [old, new]))
+
     def test_files_are_read_as_editors_save_them_and_keep_each_byte(self):
         script = '#!/bin/sh\r\n\techo {{ .x }} "<no value>" \\ é \x1b\n---\n  \n\n'
         key = "script-" + hashlib.sha256(b"bin/My_step.sh").hexdigest()[:16]
@@ -88,7 +105,7 @@ class PipelinesTest(unittest.TestCase):
         ]:
             saved = "\ufeff" + text.replace("\n", "\r\n")
             found = objects(films(saved, scripts={"./bin/My_step.sh": script}))
-            volume = pods(found)["Deployment/quorate-films-split"]["spec"]["volumes"][-1]["configMap"]
+            volume = pods(found)["Deployment/quorate-films-split"]["spec"]["volumes"][-2]["configMap"]
             data = found[f"ConfigMap/{volume['name']}"]["data"]
             self.assertEqual(data, {"key": "films", "pipeline": saved, key: script})
             items = [{"key": "pipeline", "path": name}, {"key": key, "path": "bin/My_step.sh", "mode": 0o555}]

@@ -261,6 +261,8 @@ workerDefaults:
   podAnnotations: {}
   # The command receives these variables, except QUORATE_…. Name others in args, as in [--env, LD_LIBRARY_PATH].
   env: []
+  # Like env, for tokens and passwords. Logs do not show their values, and a new value repeats no cached job.
+  secretEnv: []
   envFrom: []
   volumes: []
   volumeMounts: []

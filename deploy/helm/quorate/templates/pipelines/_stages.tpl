@@ -35,12 +35,22 @@
 {{- $_ = set $worker "resources" (include "quorate.replaceResources" (list $resources ($own.resources | default dict)) | fromJson) }}
 {{- $_ = set $worker "fileImage" (include "quorate.stageImage" (list $it $stages "")) }}
 {{- $_ = set $worker "gpus" (dig "limits" "nvidia.com/gpu" 0 $resources) }}
+{{- $_ = set $worker "sharedMemory" (include "quorate.sharedMemory" (list $resources $worker.volumeMounts) | fromJson) }}
 {{- $_ = set $worker "labels" (dict "quorate.dev/pipeline" (include "quorate.labelValue" $it.name) "quorate.dev/stage" (include "quorate.labelValue" $stage)) }}
 {{- range $key, $value := dict "pipeline" (omit $it "spec") "stage" $stage "queue" $queue "hasQuorate" false }}{{ $_ = set $worker $key $value }}{{ end }}
 {{- $all = append $all $worker }}
 {{- end }}
 {{- end }}
 {{- toJson $all }}
+{{- end }}
+
+{{/* The emptyDir for /dev/shm, which otherwise has 64 MiB, as a map. It is empty if the values mount their own. Takes (list RESOURCES MOUNTS). */}}
+{{- define "quorate.sharedMemory" -}}
+{{- $volume := dict "medium" "Memory" }}
+{{- /* Files that commands leave there must not take the 256 MiB of the worker. */}}
+{{- with dig "limits" "memory" "" (index . 0) }}{{ $_ := set $volume "sizeLimit" (printf "%dMi" (sub (trimSuffix "Mi" .) 256)) }}{{ end }}
+{{- range index . 1 }}{{ if eq (clean (toString .mountPath)) "/dev/shm" }}{{ $volume = dict }}{{ end }}{{ end }}
+{{- toJson $volume }}
 {{- end }}
 
 {{/* Replaces the request and the limit of each resource that the values name. Any device replaces the GPU. Takes (list COMPUTED VALUES). */}}

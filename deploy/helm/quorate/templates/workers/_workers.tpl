@@ -32,10 +32,13 @@
 
 {{/* The arguments of the program in the container of a worker, as a list. Takes the worker. */}}
 {{- define "quorate.workerArgs" -}}
-{{- /* The command receives only the variables that --env names. QUORATE_… are settings of the worker. */}}
+{{- /* The command receives only the variables that --env and --secret name. QUORATE_… are settings of the worker. */}}
 {{- $options := list "--slots" (toString .slots) "--work-dir" (printf "%s/jobs" (include "quorate.workMount" .)) }}
 {{- range .env }}
 {{- if not (hasPrefix "QUORATE_" .name) }}{{ $options = append $options (printf "--env=%s" .name) }}{{ end }}
+{{- end }}
+{{- range .secretEnv }}
+{{- if not (hasPrefix "QUORATE_" .name) }}{{ $options = append $options (printf "--secret=%s" .name) }}{{ end }}
 {{- end }}
 {{- if .pipeline }}
 {{- if and .gpus (not (regexMatch "(^|[ =])gpu=" (join " " .args))) }}{{ $options = concat $options (list "--provides" (printf "gpu=%v" .gpus)) }}{{ end }}

@@ -76,7 +76,7 @@ spec:
             {{- with .envFrom }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          {{- with .env }}
+          {{- with concat (.env | default list) (.secretEnv | default list) }}
           env: {{- toYaml . | nindent 12 }}
           {{- end }}
           ports:
@@ -112,6 +112,10 @@ spec:
               mountPath: /etc/quorate/pipeline
               readOnly: true
             {{- end }}
+            {{- if .sharedMemory }}
+            - name: quorate-shm
+              mountPath: /dev/shm
+            {{- end }}
             {{- if $.Values.blobs.existingClaim }}
             - name: blobs
               mountPath: /blobs
@@ -139,6 +143,10 @@ spec:
               {{- range $key, $path := .scripts }}
               - { key: {{ $key }}, path: {{ quote $path }}, mode: 0555 }
               {{- end }}
+        {{- end }}
+        {{- with .sharedMemory }}
+        - name: quorate-shm
+          emptyDir: {{- toYaml . | nindent 12 }}
         {{- end }}
         {{- with $.Values.blobs.existingClaim }}
         - name: blobs
