@@ -6,7 +6,7 @@ use crate::output::Output;
 use crate::{local, parse};
 use clap::Args;
 use quorate_core::text::printable;
-use quorate_runner::agent::{Config, Images, JobExecutor, JobShell, ShellRequest};
+use quorate_runner::agent::{Config, Images, JobExecutor, JobShell, Secrets, ShellRequest};
 use quorate_runner::definition::Definition;
 use quorate_runner::failures::job_name;
 use quorate_work_queue::{JobId, JobView, Stage, StageInfo};
@@ -27,6 +27,9 @@ pub(crate) struct Shell {
     /// Pass this variable, as to the run or the worker; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<OsString>,
+    /// Pass this secret variable; the shell does not mask it; can be repeated
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<OsString>,
     /// The container engine for an image; by default the first of docker and podman that works
     #[arg(long, value_name = "PROGRAM")]
     engine: Option<OsString>,
@@ -73,6 +76,7 @@ impl Shell {
             .iter()
             .filter_map(|text| parse::variable(text))
             .collect();
+        config.set_secrets(Secrets::from_environment(&self.secret).map_err(Failure::config)?);
         if let Some(dir) = &self.work_dir {
             config.work_dir.clone_from(dir);
         } else if to.host.is_some() {

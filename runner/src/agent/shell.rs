@@ -218,7 +218,10 @@ impl JobShell {
                 // The variables of the job can include a PATH without a shell.
                 let mut command = Command::new("/bin/sh");
                 command.args(&argv[1..]).env_clear();
-                command.envs(self.setup.env.clone()).envs(self.env.clone());
+                command.envs(self.setup.env.clone());
+                command
+                    .envs(self.setup.config.secrets.variables())
+                    .envs(self.env.clone());
                 command
             }
         };

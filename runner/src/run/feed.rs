@@ -83,27 +83,35 @@ impl Feeder<'_> {
             return Ok(Vec::new());
         };
         let folder = format!("{OWN}{}", self.queue.blob_store().await?.cluster_id);
-        let (mut copies, mut names) = (Vec::new(), Vec::new());
+        if self.is_local {
+            for (index, _) in content.files.range(range) {
+                let file = &mut content.items[*index].inputs[0];
+                file.uri = unstored_name(&folder, file);
+            }
+            return Ok(Vec::new());
+        }
+
+        let mut copies = Vec::new();
         for (index, (path, _)) in content.files.range(range.clone()) {
-            let file = &mut content.items[*index].inputs[0];
-            names.push(unstored_name(&folder, file));
-            file.uri = hashes.copy_of(path).unwrap_or_default();
-            copies.push(file.clone());
+            copies.push(Blob {
+                uri: hashes.copy_of(path).unwrap_or_default(),
+                ..content.items[*index].inputs[0].clone()
+            });
         }
         let queue = self.queue.clone().blobs(store.clone());
         let reusable = queue.reusable_copies(&copies).await?;
         let mut unstored = Vec::new();
-        let files = content.files.range(range).zip(names).zip(reusable);
-        for (((index, (path, _)), name), _) in files.filter(|(_, is_reusable)| !is_reusable) {
+        let files = content.files.range(range).zip(copies).zip(reusable);
+        for (((index, (path, _)), copy), is_reusable) in files {
             let file = &mut content.items[*index].inputs[0];
-            if self.is_local {
+            if is_reusable {
+                *file = copy;
+            } else if let Some(name) = name_in_store(store, path)? {
                 file.uri = name;
-                continue;
-            }
-            match name_in_store(store, path)? {
-                Some(stored) => file.uri = stored,
-                None if needs_copy(file) => unstored.push(*index),
-                None => file.uri = name,
+            } else if needs_copy(file) {
+                unstored.push(*index);
+            } else {
+                file.uri = unstored_name(&folder, file);
             }
         }
         Ok(unstored)

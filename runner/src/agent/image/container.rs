@@ -276,7 +276,7 @@ impl Containers {
         setup: &Setup,
         dir: &Path,
         (image, argv): (&Image, &[OsString]),
-        mut env: Vec<(OsString, OsString)>,
+        env: Vec<(OsString, OsString)>,
     ) -> Client {
         let (shared, gpus) = (shared_dir(setup), self.take_gpus());
         let path = dir.strip_prefix(shared).unwrap_or(dir).to_string_lossy();

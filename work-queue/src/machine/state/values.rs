@@ -54,8 +54,9 @@ pub(in crate::machine) fn answer_fields(answer: &mut Answer, visit: &mut impl Fn
         Answer::CacheEntry(found) => {
             for done in found.entry.iter_mut().chain(&mut found.evicted) {
                 visit(Field::Bytes(&mut done.result));
-                let records = done.cache.iter_mut().map(|note| &mut note.items);
-                records.map(Field::Bytes).for_each(visit);
+                if let Some(note) = &mut done.cache {
+                    visit(Field::Bytes(&mut note.items));
+                }
             }
         }
         Answer::Queue(_)
