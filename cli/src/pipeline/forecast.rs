@@ -77,6 +77,8 @@ impl Render for Report {
                 .iter()
                 .map(|path| line("remove", path)),
         );
+        let blocked = self.removals.blocked.iter();
+        lines.extend(blocked.map(|reason| format!("would fail: {reason}")));
         lines.iter().fold(table, |table, line| table.below(line))
     }
 }

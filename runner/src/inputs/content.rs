@@ -20,6 +20,8 @@ pub(crate) struct Content {
     pub(crate) files: BTreeMap<usize, (PathBuf, u64)>,
     /// The absolute directory to which the paths of results are relative.
     pub(crate) root: Option<PathBuf>,
+    /// The absolute paths of the files that `--exclude` leaves out.
+    pub(crate) excluded: Vec<PathBuf>,
 }
 
 impl Content {
@@ -58,7 +60,10 @@ impl Content {
         }
         let root = common_dir(&inside);
         let shown_root = here.spell(&root, is_relative);
-        inputs.retain(|(input, _)| !excluded.contains(&input.index));
+        let left_out = inputs.extract_if(.., |(input, _)| excluded.contains(&input.index));
+        let left_out = left_out
+            .filter_map(|(input, _)| Some(input.file?.path))
+            .collect();
         if inputs.is_empty() && !excluded.is_empty() {
             return Err(Error::usage(
                 "--exclude leaves out all inputs; use a narrower pattern, or name more inputs",
@@ -68,6 +73,7 @@ impl Content {
             items: Vec::new(),
             files: BTreeMap::new(),
             root: (!inside.is_empty()).then_some(root),
+            excluded: left_out,
         };
         for (index, (mut input, root)) in (0_u32..).zip(inputs) {
             let Some(mut file) = input.file.take() else {

@@ -113,6 +113,8 @@ pub(crate) fn root_of(argument: &str) -> PathBuf {
 fn hint(pattern: &str, matches: &[PathBuf]) -> &'static str {
     if matches.iter().any(|path| path.is_dir()) {
         " but a directory; add /* for its files, or /**/* for all files below it"
+    } else if pattern.contains('[') {
+        r"; if a name contains brackets, write them as \[ and \]"
     } else if pattern.starts_with('~') {
         "; write the ~ outside of the quotes"
     } else {

@@ -47,6 +47,8 @@ pub struct Removals {
     pub removed: Vec<PathBuf>,
     /// These stay only if a job that has yet to run writes the same path.
     pub replaced_or_removed: Vec<PathBuf>,
+    /// Why other results cannot be written.
+    pub blocked: BTreeSet<String>,
 }
 
 /// The input files of a run in edition 2. The results alone do not reveal them, because a stage can drop items.
@@ -55,6 +57,8 @@ pub(crate) struct InputFiles {
     pub(crate) root: Option<PathBuf>,
     /// The absolute paths.
     pub(crate) paths: Vec<PathBuf>,
+    /// Those of the files that `--exclude` leaves out.
+    pub(crate) excluded: Vec<PathBuf>,
 }
 
 /// A file that the directory has for a result.
@@ -66,6 +70,16 @@ pub struct WrittenFile {
     pub index: u32,
 }
 
+/// Whether a run has all its results.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Completeness {
+    #[default]
+    Unfinished,
+    /// It is completed without some of its jobs.
+    Skipped,
+    Complete,
+}
+
 /// The results that a run has, or is predicted to have.
 pub(crate) struct RunResults {
     id: Option<RunId>,
@@ -75,8 +89,7 @@ pub(crate) struct RunResults {
     fingerprint: u64,
     /// When the run was started or last asked for.
     requested_ms: u64,
-    /// Whether it has all its results.
-    is_complete: bool,
+    completeness: Completeness,
     /// The stages other than filters and splitters in which a job has passed nothing on.
     silent_stages: BTreeSet<Name>,
     pub(crate) items: Vec<ResultItem>,
@@ -187,8 +200,8 @@ impl Delivery {
             params: params.clone(),
             fingerprint,
             requested_ms: u64::MAX,
-            is_complete: true,
-            silent_stages: BTreeSet::new(),
+            completeness: Completeness::Complete,
+            silent_stages: outlook.silent_stages.clone(),
             files: files_of(&outlook.results, store.as_ref()).await?,
             items: outlook.results.clone(),
             store,
@@ -247,13 +260,19 @@ async fn read_results(runner: &Runner, run: &Run) -> Result<RunResults> {
         .stages
         .iter()
         .filter(|stage| stage.dropped > 0 && !stage.kind.filters_or_routes());
+    let completeness = match view.state {
+        RunState::Completed if view.stages.iter().all(|stage| stage.skipped == 0) => {
+            Completeness::Complete
+        }
+        RunState::Completed => Completeness::Skipped,
+        _ => Completeness::Unfinished,
+    };
     Ok(RunResults {
         id: Some(view.id),
         spec: stored.spec,
         fingerprint: view.fingerprint.unwrap_or_default(),
         requested_ms: view.requested.unwrap_or(view.created).0,
-        is_complete: view.state == RunState::Completed
-            && view.stages.iter().all(|stage| stage.skipped == 0),
+        completeness,
         silent_stages: silent.map(|stage| stage.name.clone()).collect(),
         params: view.params,
         files: files_of(&items, store.as_ref()).await?,

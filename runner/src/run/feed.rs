@@ -12,11 +12,24 @@ use quorate_work_queue::internal::OWN;
 use quorate_work_queue::{Blob, Blobs, Item, Queue, Run, RunView};
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 /// The number of uploads after which items are sent. The first stage starts on them while later files are still uploaded.
 pub(crate) const FILES_AT_ONCE: usize = 8;
 /// The number of items that are sent together if they need no upload.
 pub(crate) const ITEMS_AT_ONCE: usize = 1_000;
+
+/// The time between two looks at a run that is fed in portions.
+const PACE_CHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// How fast the inputs of a local run enter it.
+#[derive(Clone, Copy)]
+pub(crate) struct Pace {
+    /// The size from which a portion is full.
+    pub(crate) bytes: u64,
+    /// The next portion waits while the stages have this many ready jobs.
+    pub(crate) ready_max: u64,
+}
 
 pub(crate) struct Feeder<'a> {
     pub(crate) queue: &'a Queue,
@@ -59,6 +72,62 @@ impl Feeder<'_> {
         Ok(())
     }
 
+    /// Adds the hashed input of a local run only as fast as all its stages work. A file counts if a job will read it.
+    pub(crate) async fn in_portions(
+        &self,
+        mut content: Content,
+        pace: Pace,
+        is_read: impl Fn(&Blob) -> bool,
+    ) -> Result<()> {
+        let total = content.items.len();
+        for range in self.missing(total, ITEMS_AT_ONCE) {
+            self.name_unstored(&mut content, range.clone()).await?;
+            let mut first = range.start;
+            let mut bytes = 0;
+            for index in range.clone() {
+                if bytes >= pace.bytes {
+                    self.send(first, &content.items[first..index], total)
+                        .await?;
+                    self.wait_for_stages(pace).await?;
+                    (first, bytes) = (index, 0);
+                }
+                let files = content.items[index].inputs.iter();
+                bytes += files
+                    .filter(|file| is_read(file))
+                    .map(|file| file.size)
+                    .sum::<u64>();
+            }
+            self.send(first, &content.items[first..range.end], total)
+                .await?;
+            if range.end < total {
+                self.wait_for_stages(pace).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_stages(&self, pace: Pace) -> Result<()> {
+        loop {
+            let stages = self.run.view().await?.stages;
+            if stages.iter().map(|stage| stage.counts.ready).sum::<u64>() < pace.ready_max {
+                return Ok(());
+            }
+            tokio::time::sleep(PACE_CHECK_EVERY).await;
+        }
+    }
+
+    /// Gives the files of these items the names of inputs without a copy.
+    async fn name_unstored(&self, content: &mut Content, range: Range<usize>) -> Result<()> {
+        let folder = format!("{OWN}{}", self.queue.blob_store().await?.cluster_id);
+        for file in content.items[range]
+            .iter_mut()
+            .flat_map(|item| &mut item.inputs)
+        {
+            file.uri = unstored_name(&folder, file);
+        }
+        Ok(())
+    }
+
     /// Divides the indexes that the run lacks. An open run gets at least one range, whose request closes it.
     pub(crate) fn missing(&self, total: usize, at_once: usize) -> Vec<Range<usize>> {
         if !self.view.open {
@@ -82,12 +151,9 @@ impl Feeder<'_> {
         let Some(store) = self.store else {
             return Ok(Vec::new());
         };
-        let folder = format!("{OWN}{}", self.queue.blob_store().await?.cluster_id);
+        // A file keeps this name unless it has a copy, or needs one.
+        self.name_unstored(content, range.clone()).await?;
         if self.is_local {
-            for (index, _) in content.files.range(range) {
-                let file = &mut content.items[*index].inputs[0];
-                file.uri = unstored_name(&folder, file);
-            }
             return Ok(Vec::new());
         }
 
@@ -110,8 +176,6 @@ impl Feeder<'_> {
                 file.uri = name;
             } else if needs_copy(file) {
                 unstored.push(*index);
-            } else {
-                file.uri = unstored_name(&folder, file);
             }
         }
         Ok(unstored)

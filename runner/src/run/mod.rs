@@ -372,6 +372,7 @@ impl RunInput {
             Self::Edition2(content) => Some(InputFiles {
                 root: content.root.clone(),
                 paths: content.paths(),
+                excluded: content.excluded.clone(),
             }),
         }
     }

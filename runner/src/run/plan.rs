@@ -111,7 +111,9 @@ impl Planner<'_> {
                     .iter()
                     .any(|next| next.from.contains(&name))
             });
-            if (is_local || is_last) && file.is_unchanged() {
+            // A last stage can have the content of an earlier one, so even that can be wrong.
+            let may_expect = is_local || (is_last && self.trust == Trust::Forecast);
+            if may_expect && file.is_unchanged() {
                 expected.insert(Arc::clone(&file.sha256));
             }
             files.push(file);

@@ -1,8 +1,9 @@
-//! Moves the results of a large local run to its directory while it runs, so that the state needs no room for all of them.
+//! Bounds the state of a large local run. Its results move to their directory while it runs, and its inputs enter in portions.
 
 use super::StartedRun;
-use crate::choice::files_of;
+use super::feed::Pace;
 use crate::error::Result;
+use crate::inputs::content::Content;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -13,7 +14,30 @@ const STEP_BYTES_MIN: u64 = 8 << 20;
 /// The time between two looks at the stored bytes.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
+fn step_bytes(cache_max_bytes: u64) -> u64 {
+    STEP_BYTES_MIN.max(cache_max_bytes / STEPS)
+}
+
 impl StartedRun<'_> {
+    /// Returns the pace for a local run whose first stage could otherwise fill the state with files for a slower one.
+    pub(super) fn pace(&self, content: &Content) -> Option<Pace> {
+        let workers = self.validated.request.workers.as_ref()?;
+        let max = self
+            .spec
+            .cache_max_bytes
+            .filter(|_| self.validated.delivery.is_some())?;
+        let bytes: u64 = content.files.values().map(|(_, size)| size).sum();
+        let has_later_jobs = self
+            .spec
+            .stages
+            .iter()
+            .any(|stage| stage.has_jobs() && !stage.from.is_empty());
+        (has_later_jobs && bytes > max).then(|| Pace {
+            bytes: step_bytes(max),
+            ready_max: workers.slots() as u64,
+        })
+    }
+
     pub(super) async fn spill_continuously(&self) -> Infallible {
         let delivery = self.validated.delivery.as_ref();
         let (Some(host), Some(delivery), Some(max)) =
@@ -21,7 +45,7 @@ impl StartedRun<'_> {
         else {
             return std::future::pending().await;
         };
-        let step = STEP_BYTES_MIN.max(max / STEPS);
+        let step = step_bytes(max);
         let mut spilled = host.files.stored_bytes();
         loop {
             while host.files.stored_bytes() - spilled < step {
@@ -36,13 +60,12 @@ impl StartedRun<'_> {
         }
     }
 
-    /// Deletes the copies of delivered results that a local state has no room for.
+    /// Deletes the files that a local state has no room for.
     pub(super) async fn trim(&self) -> Result<()> {
         let (Some(host), Some(delivery)) = (&self.runner.host, &self.validated.delivery) else {
             return Ok(());
         };
         delivery.stand_ins(self.runner)?;
-        host.trim(&self.spec, files_of(self.run.results()).await)
-            .await
+        host.trim(&self.spec, &self.run).await
     }
 }

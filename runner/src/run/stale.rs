@@ -70,7 +70,7 @@ fn warn_of_modules(stage: &Stage, modules: &[PathBuf], edition: &str, events: &E
         };
         if !named.is_empty() {
             events.warn(format_args!(
-                "stage {} loads undeclared modules, whose changes repeat no job; {edition}{remedy}: {}{others}",
+                "stage {} loads undeclared modules, which a job lacks or whose changes repeat no job; {edition}{remedy}: {}{others}",
                 stage.name,
                 named.join(", ")
             ));

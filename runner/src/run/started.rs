@@ -70,7 +70,13 @@ impl<'a> StartedRun<'a> {
             RunInput::Edition2(content) => {
                 let plan = self.plan.as_ref().filter(|_| self.relies_on_plan());
                 let needs_copy = |input: &Blob| plan.is_none_or(|plan| plan.needs(input));
-                feeder.content(content.clone(), hashes, needs_copy).await
+                if let Some(pace) = self.pace(content) {
+                    let is_read =
+                        |input: &Blob| self.plan.as_ref().is_none_or(|plan| plan.needs(input));
+                    feeder.in_portions(content.clone(), pace, is_read).await
+                } else {
+                    feeder.content(content.clone(), hashes, needs_copy).await
+                }
             }
         };
         // The run can take days, and a kill would lose the names of the uploaded copies.

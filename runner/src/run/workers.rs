@@ -82,6 +82,10 @@ impl LocalWorkers {
         &self.state_dir
     }
 
+    pub(super) fn slots(&self) -> usize {
+        self.config.slots
+    }
+
     pub(super) fn env(&self) -> &Env {
         &self.config.env
     }

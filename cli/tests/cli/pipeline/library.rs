@@ -142,6 +142,33 @@ fn results_leave_the_state_during_the_run_and_inputs_never_enter_it() {
 }
 
 #[test]
+fn a_fast_stage_waits_for_a_slow_one_and_leaves_no_files() {
+    let project = Project::new(&[]);
+    let wait = r#"test $WORK_INPUT_STEM != 1 || until [ -e "$DIR/go" ]; do sleep 0.05; done; echo > "$out/$WORK_INPUT_STEM""#;
+    let stages = [
+        counted("fast", "map", &[], COPY),
+        stage("slow", "map", &["fast"], wait),
+    ];
+    project.write("p.yaml", &without_cache(&stages));
+    for number in 0..6 {
+        project.write(&format!("in/{number}"), &number.to_string().repeat(8 << 20));
+    }
+    let running = project.start("run", &format!("{RUN} --slots 1"));
+    until("the files of the first input are deleted", || {
+        let started = project.read("ran").matches(' ').count() as u64;
+        let stored = bytes_below(&project.path(".quorate/blobs")) >> 23;
+        started >= 3 && project.path("out/0").exists() && stored + 1 == started
+    });
+    assert!(project.read("ran").matches(' ').count() < 6);
+    project.write("go", "");
+    assert_eq!(running.wait(), 0);
+    assert!(bytes_below(&project.path(".quorate/blobs")) < 1 << 20);
+    take_ran(&project.path(""));
+    project.ends(0, RUN);
+    assert_eq!(project.read("ran"), "");
+}
+
+#[test]
 fn an_input_that_changes_before_its_job_fails_alone_and_is_not_cached() {
     let project = Project::new(&[]);
     let script =

@@ -61,6 +61,9 @@ fn other_parameters_add_results_and_only_prune_removes_them_as_a_dry_run_says() 
         "removed out/a-720.mp4\n",
     );
     assert_eq!(project.list("out"), "a-1080.mkv");
+    project.write("in/b", "mp4");
+    project.ends(0, &format!("{tall} --prune --exclude a"));
+    assert_eq!(project.list("out"), "b-1080.mp4");
 }
 
 #[test]
@@ -96,6 +99,33 @@ fn two_files_with_one_name_keep_their_own_results_when_the_project_moves() {
     define("new/words", "vtt");
     run("new", "words");
     assert_eq!(project.list("new/out"), "a.jpg a.vtt");
+}
+
+#[test]
+fn a_pipeline_never_removes_what_another_script_or_a_former_file_has_written() {
+    let project = Project::new(&[]);
+    let spec = json!({"edition": 2, "stages": [{"name": "s", "shell": "sh step.sh"}]});
+    let run = |dir: &str| {
+        project.write(&format!("{dir}/p.yaml"), &spec.to_string());
+        project.write(
+            &format!("{dir}/step.sh"),
+            &format!(r#"echo > "$WORK_OUTPUT_DIR/{dir}""#),
+        );
+        project.ends(
+            0,
+            &format!("pipeline run {dir}/p.yaml in/a --local --to out"),
+        );
+    };
+    project.write("in/a", "a");
+    run("one");
+    run("two");
+    run("two");
+    let runs = document(&project, "pipeline runs p");
+    let earlier = runs["items"][1]["id"].as_str().unwrap();
+    project.ends(0, &format!("pipeline results p {earlier} --local --to out"));
+    fs::remove_dir_all(project.path("one")).unwrap();
+    run("three");
+    assert_eq!(project.list("out"), "one three two");
 }
 
 #[test]

@@ -61,6 +61,8 @@ pub struct Outlook {
     /// The number of cached jobs whose files are gone, and those files by their hashes.
     pub restored: u64,
     pub absent: BTreeMap<Arc<str>, Blob>,
+    /// The stages other than filters and splitters in which a job passes nothing on.
+    pub silent_stages: BTreeSet<Name>,
     /// Whether a job follows one that runs, so that its key is unknown.
     pub has_unknown_keys: bool,
     /// The hashes of the files of the jobs that run, and of those that are cached.
@@ -368,7 +370,11 @@ impl Tally<'_> {
             let predictions = try_join_all(lookups).await?;
             for (job, prediction) in group.iter().zip(predictions) {
                 self.count(job, &prediction);
-                products.extend(job.products(stage, prediction));
+                let passed_on = job.products(stage, prediction);
+                if passed_on.is_empty() && !stage.kind.filters_or_routes() {
+                    self.outlook.silent_stages.insert(stage.name.clone());
+                }
+                products.extend(passed_on);
             }
         }
         Ok(products)

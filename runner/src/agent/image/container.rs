@@ -311,7 +311,7 @@ impl Containers {
                 .map(OsString::from)
                 .chain(argv.iter().cloned()),
         );
-        let mut env: Vec<_> = variables::of_client().into_iter().collect();
+        let mut env: Vec<_> = variables::of_client().collect();
         env.extend(variables.values);
         Client {
             argv: all,

@@ -62,8 +62,8 @@ impl Variables {
             variables.set(name, value);
         }
         let is_free = |name: &str| !configured.iter().chain(private).any(|(own, _)| own == name);
-        if has_gpu && is_free(CAPABILITIES) && !image.env.contains_key(CAPABILITIES) {
-            variables.set(CAPABILITIES, DEFAULT_CAPABILITIES);
+        if has_gpu && is_free(CAPABILITIES) {
+            variables.set(CAPABILITIES, with_video(image.env.get(CAPABILITIES)));
         }
         for name in added.iter().filter(|name| is_free(name)) {
             match (image.env.get(*name), engine) {
@@ -84,6 +84,15 @@ impl Variables {
         let name = name.as_ref();
         self.args.push(format!("--env={}", name.to_string_lossy()));
         self.values.push((name.into(), value.as_ref().into()));
+    }
+}
+
+/// Adds the video encoder to the capabilities of an image. The CUDA images of NVIDIA name some, but not that one.
+fn with_video(of_image: Option<&String>) -> String {
+    match of_image.filter(|list| !list.is_empty()) {
+        None => DEFAULT_CAPABILITIES.to_owned(),
+        Some(list) if list.split(',').any(|name| matches!(name, "all" | "video")) => list.clone(),
+        Some(list) => format!("{list},video"),
     }
 }
 
@@ -126,15 +135,15 @@ fn line(name: &OsStr, value: &OsStr) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn image_with(name: &str) -> Image {
+    fn image_with(name: &str, value: &str) -> Image {
         Image {
-            env: BTreeMap::from([(name.to_owned(), "of the image".to_owned())]).into(),
+            env: BTreeMap::from([(name.to_owned(), value.to_owned())]).into(),
             ..Image::default()
         }
     }
 
     #[test]
-    fn a_gpu_has_its_video_encoder_unless_the_image_or_the_user_decides() {
+    fn a_gpu_has_its_video_encoder_unless_the_user_decides() {
         let own = [(CAPABILITIES.into(), "all".into())];
         let default = (CAPABILITIES.into(), DEFAULT_CAPABILITIES.into());
         for engine in [Kind::Docker, Kind::Podman, Kind::OldPodman] {
@@ -142,7 +151,8 @@ mod tests {
                 (Image::default(), true, &[][..], true),
                 (Image::default(), false, &[], false),
                 (Image::default(), true, &own, false),
-                (image_with(CAPABILITIES), true, &[], false),
+                (image_with(CAPABILITIES, "compute,utility"), true, &[], true),
+                (image_with(CAPABILITIES, "all"), true, &[], false),
             ] {
                 let variables = Variables::new(engine, &image, has_gpu, configured, &[]);
                 assert_eq!(variables.values.contains(&default), expected);
@@ -154,7 +164,7 @@ mod tests {
     fn only_what_podman_adds_is_removed_and_only_if_it_knows_the_options() {
         let args = |engine, image: &Image| Variables::new(engine, image, false, &[], &[]).args;
         assert_eq!(
-            args(Kind::Podman, &image_with("TERM")),
+            args(Kind::Podman, &image_with("TERM", "xterm")),
             ["--env=TERM", "--unsetenv=container", "--passwd=false"]
         );
         assert!(args(Kind::OldPodman, &Image::default()).is_empty());

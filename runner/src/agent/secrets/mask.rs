@@ -9,6 +9,10 @@ use std::sync::Arc;
 const REPLACEMENT: &[u8] = b"***";
 /// A shorter line of a value, such as the `{` of JSON, is masked only within the whole value. It would match unrelated output.
 const LINE_BYTES_MIN: usize = 4;
+/// Begins the sequence that sets a color, which ends with a letter.
+const ESCAPE: u8 = 0x1b;
+/// The limit on the bytes of such sequences within one value.
+const COLOR_BYTES_MAX: usize = 256;
 
 /// The texts to hide, by their first byte.
 #[derive(Clone)]
@@ -34,7 +38,7 @@ impl Mask {
         self.0.is_empty()
     }
 
-    /// Masks the error of a failure. It can name a file of the command, or quote a line without the colors that have split a value.
+    /// Masks the error of a failure. It can name a file of the command.
     pub(in crate::agent) fn failure(&self, failure: Failure) -> Failure {
         Failure {
             error: self.text(&failure.error).into(),
@@ -72,10 +76,47 @@ impl fmt::Debug for Mask {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    No,
+    /// The text ends within the pattern.
+    Undecided,
+    Bytes(usize),
+}
+
+/// Compares the start of a text with a pattern. Colors can interrupt it, because a terminal would still show the value.
+fn match_at_start(pattern: &[u8], text: &[u8]) -> Match {
+    let mut rest = pattern;
+    let mut is_in_color = false;
+    for (index, byte) in text
+        .iter()
+        .enumerate()
+        .take(pattern.len() + COLOR_BYTES_MAX)
+    {
+        if is_in_color {
+            is_in_color = !byte.is_ascii_alphabetic();
+        } else if let Some(after) = rest.strip_prefix(&[*byte]) {
+            rest = after;
+        } else if *byte == ESCAPE {
+            is_in_color = true;
+        } else {
+            return Match::No;
+        }
+        if rest.is_empty() {
+            return Match::Bytes(index + 1);
+        }
+    }
+    if text.len() < pattern.len() + COLOR_BYTES_MAX {
+        Match::Undecided
+    } else {
+        Match::No
+    }
+}
+
 /// Masks one stream. The result does not depend on how the stream is divided.
 pub(super) struct Masker {
     mask: Mask,
-    /// The end of the input, which may be the start of a value. It is shorter than the longest value.
+    /// The end of the input, which may be the start of a value.
     held: Vec<u8>,
     /// The number of next bytes that the last replacement covers. Values that overlap share one replacement.
     covered: usize,
@@ -106,13 +147,14 @@ impl Masker {
         let mut rest = self.held.as_slice();
         while let Some((&first, after)) = rest.split_first() {
             let patterns = self.mask.patterns(first);
-            let may_follow =
-                |pattern: &Vec<u8>| pattern.len() > rest.len() && pattern.starts_with(rest);
-            if !has_ended && patterns.iter().any(may_follow) {
+            let matches = || patterns.iter().map(|pattern| match_at_start(pattern, rest));
+            if !has_ended && matches().any(|found| found == Match::Undecided) {
                 break;
             }
-            let found = patterns.iter().filter(|pattern| rest.starts_with(pattern));
-            let length = found.map(Vec::len).max().unwrap_or(0);
+            let length = match matches().max() {
+                Some(Match::Bytes(length)) => length,
+                _ => 0,
+            };
             if self.covered == 0 && length > 0 {
                 output.extend_from_slice(REPLACEMENT);
             } else if self.covered == 0 {
@@ -136,7 +178,12 @@ mod tests {
 
     #[test]
     fn values_are_masked_wherever_the_stream_is_divided() {
-        let table: [(&[&str], &str, &str); 9] = [
+        let table: [(&[&str], &str, &str); 10] = [
+            (
+                &["hunter2"],
+                "hun\x1b[1;31mter\x1b[0m2 \x1b[0m",
+                "*** \x1b[0m",
+            ),
             (&[], "a b", "a b"),
             (&["hunter2"], "a hunter2 b hunter2", "a *** b ***"),
             (&["hunter2"], "hunhunter2 hunter", "hun*** hunter"),

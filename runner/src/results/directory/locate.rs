@@ -1,7 +1,7 @@
 //! Finds the place of a run in the directory: its record, its root and its scope.
 
 use super::names::{self, Origin};
-use super::owner::Owner;
+use super::owner::{Owner, choose_by_run};
 use super::record::{Record, Source};
 use super::root::{Root, absolute};
 use super::scope::Scope;
@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::hashes::key;
 use crate::inputs::paths::common_dir;
 use crate::results::{Prune, RunResults};
-use quorate_work_queue::{Item, Name, PipelineSpec, RunId};
+use quorate_work_queue::{Item, Name, PipelineSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -41,25 +41,32 @@ impl Directory<'_> {
             results,
             current,
             spec,
+            &definition.dir,
         )))
     }
 
     /// Returns the record of the pipeline, which is empty if it has not written here yet.
-    pub(super) fn read_record(&self, run: Option<RunId>) -> Result<Record> {
+    pub(super) fn read_record(&self, run: Option<&RunResults>) -> Result<Record> {
         let name = &self.definition.name;
         let mut records = Record::read_all(self.path, name)?;
         // A command that has not started its run can have found that of another file with the same name.
-        let is_of_run =
-            |record: &Record| self.inputs.is_none() && run.is_some() && record.run == run;
-        let index = match (records.iter().position(is_of_run), self.owner()?) {
-            (Some(index), _) => Some(index),
+        let found = run.filter(|_| self.inputs.is_none());
+        let chosen = match (found, self.owner()?) {
+            (Some(run), owner) => choose_by_run(&records, run.id, &run.spec, owner.as_ref()),
             (None, Some(owner)) => owner.choose(&records),
-            (None, None) => (!records.is_empty()).then_some(0),
+            (None, None) => (!records.is_empty()).then_some((0, true)),
         };
-        Ok(match index {
-            Some(index) => records.swap_remove(index),
-            None => Record::new(self.path, name, &records),
-        })
+        let Some((index, is_certain)) = chosen else {
+            return Ok(Record::new(self.path, name, &records));
+        };
+        let mut record = records.swap_remove(index);
+        if !is_certain {
+            // Only `--prune` then removes the files.
+            for claim in record.files.values_mut().flatten() {
+                claim.maker = None;
+            }
+        }
+        Ok(record)
     }
 
     /// Returns the recorded root, or else that of the run, unless it has no input files. If the root has to change, so does the record.
@@ -144,6 +151,10 @@ impl Directory<'_> {
         for input in paths.chain(labels.map(Path::new)) {
             scope.sources.insert(Source::File(root.name_of(input)?));
         }
+        let excluded = self.inputs.iter().flat_map(|inputs| &inputs.excluded);
+        scope.excluded = excluded
+            .filter_map(|input| root.name_of(input).ok())
+            .collect();
         if self.prune == Prune::Checked {
             mounts::check(record, root, &scope.input_files())?;
         }
@@ -176,7 +187,7 @@ impl Directory<'_> {
         if scope.sources.is_empty() || origins.contains(&Origin::Payload) {
             scope.sources.insert(Source::Run(run.fingerprint));
         }
-        scope.is_complete = run.is_complete;
+        scope.completeness = run.completeness;
         scope.params = params_hash(&run.spec, &run.params);
         scope.run_ms = run.requested_ms;
         scope.filtered = filtered_stages(&run.spec, &run.silent_stages);

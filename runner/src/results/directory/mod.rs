@@ -17,7 +17,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-use super::{InputFiles, Prune, Removals, RunResults, WrittenFile};
+use super::{Completeness, InputFiles, Prune, Removals, RunResults, WrittenFile};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::event::Events;
@@ -91,7 +91,7 @@ impl Directory<'_> {
     pub(super) async fn update(&self, run: &RunResults) -> Result<Vec<WrittenFile>> {
         download::create_dir(self.path)?;
         let _lock = disk::lock(self.path, self.events).await?;
-        let mut record = self.read_record(run.id)?;
+        let mut record = self.read_record(Some(run))?;
         let (scope, origins) = self.scope(&mut record, run)?;
         let wanted = names::wanted(&run.items, &run.files, &origins, &scope);
         if record.files.is_empty() {
@@ -111,9 +111,9 @@ impl Directory<'_> {
     pub(super) async fn write_early(&self, run: &RunResults) -> Result<()> {
         download::create_dir(self.path)?;
         let _lock = disk::lock(self.path, self.events).await?;
-        let mut record = self.read_record(run.id)?;
+        let mut record = self.read_record(Some(run))?;
         let (mut scope, origins) = self.scope(&mut record, run)?;
-        scope.is_complete = false;
+        scope.completeness = Completeness::Unfinished;
         let mut wanted = names::wanted(&run.items, &run.files, &origins, &scope);
         wanted.retain(|file| file.input != NO_INPUT && matches!(file.content, Content::File(_)));
         for file in &wanted {
@@ -148,7 +148,10 @@ impl Directory<'_> {
             .zip(&origins)
             .filter(|(result, _)| !result.is_known);
         let unknown: BTreeSet<&str> = unknown.map(|(_, origin)| origin.input()).collect();
-        let mut removals = Removals::default();
+        let mut removals = Removals {
+            blocked: plan.blocked.values().cloned().collect(),
+            ..Removals::default()
+        };
         for path in plan
             .clear
             .iter()
@@ -230,7 +233,8 @@ impl Directory<'_> {
         };
         // The results of an incomplete run do not reveal all its inputs.
         summary.report(self.events, |input| {
-            !scope.is_complete && (self.inputs.is_none() || input == NO_INPUT)
+            scope.completeness != Completeness::Complete
+                && (self.inputs.is_none() || input == NO_INPUT)
         })?;
         let written = wanted.iter().map(|file| WrittenFile {
             path: dir.join(&file.path),

@@ -2,10 +2,18 @@
 
 use super::record::Record;
 use super::root::moved;
+use crate::agent::script_paths;
 use crate::hashes::key;
-use quorate_work_queue::PipelineSpec;
+use crate::hashes::stamp::sha256;
+use quorate_work_queue::{PipelineSpec, RunId};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
+
+/// A larger script is a program, and counts only with its size.
+const SCRIPT_BYTES_MAX: u64 = 1 << 20;
+
+/// The index of a record, and whether it certainly belongs to the pipeline.
+pub(super) type Chosen = (usize, bool);
 
 /// The file of a pipeline at the last update. The other absolute paths show where it is after a project has moved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,27 +21,84 @@ pub(super) struct Owner {
     file: PathBuf,
     results: PathBuf,
     current: PathBuf,
-    /// A hash of the names and commands of the stages, by which a copy of the file is recognized.
+    /// Hashes of the stages and of their scripts, by which a copy of the project is recognized.
     commands: String,
+    scripts: String,
+}
+
+fn commands_hash(spec: &PipelineSpec) -> String {
+    let stages = spec.stages.iter();
+    let commands: Vec<_> = stages
+        .map(|stage| (&stage.name, &stage.command, &stage.http, &stage.params))
+        .collect();
+    key(
+        "commands",
+        &[&serde_json::to_vec(&commands).unwrap_or_default()],
+    )
+}
+
+fn scripts_hash(spec: &PipelineSpec, dir: &Path) -> String {
+    let content = |path: PathBuf| match path.metadata().ok()?.len() {
+        ..=SCRIPT_BYTES_MAX => sha256(&path).ok(),
+        size => Some(size.to_string()),
+    };
+    let paths = spec
+        .stages
+        .iter()
+        .flat_map(|stage| script_paths(stage, dir, &[]));
+    key(
+        "scripts",
+        &[paths.filter_map(content).collect::<String>().as_bytes()],
+    )
+}
+
+/// Chooses the record for a stored run, which does not know its file. `named` is the file that the user has named, if any.
+pub(super) fn choose_by_run(
+    records: &[Record],
+    run: Option<RunId>,
+    spec: &PipelineSpec,
+    named: Option<&Owner>,
+) -> Option<Chosen> {
+    let commands = commands_hash(spec);
+    let has_commands = |record: &Record| {
+        record
+            .owner
+            .as_ref()
+            .is_some_and(|owner| owner.commands == commands)
+    };
+    if let Some(index) = records.iter().position(|record| record.run == run) {
+        return Some((index, true));
+    }
+    if let Some(index) = records.iter().position(has_commands) {
+        return Some((
+            index,
+            records.iter().filter(|record| has_commands(record)).count() == 1,
+        ));
+    }
+    // The file was edited between the run and the last update, or the run belongs to another one.
+    match named {
+        Some(named) => named
+            .choose(records)
+            .map(|(index, is_certain)| (index, is_certain && named.commands == commands)),
+        None => Some((0, records.first()?.owner.is_none())),
+    }
 }
 
 impl Owner {
+    /// `dir` is the directory of the file as the definition has it.
     pub(super) fn new(
         file: PathBuf,
         results: PathBuf,
         current: PathBuf,
         spec: &PipelineSpec,
+        dir: &Path,
     ) -> Self {
-        let stages = spec.stages.iter();
-        let commands: Vec<_> = stages
-            .map(|stage| (&stage.name, &stage.command, &stage.http))
-            .collect();
-        let json = serde_json::to_vec(&commands).unwrap_or_default();
         Self {
             file,
             results,
             current,
-            commands: key("commands", &[&json]),
+            commands: commands_hash(spec),
+            scripts: scripts_hash(spec, dir),
         }
     }
 
@@ -49,25 +114,39 @@ impl Owner {
         path.canonicalize().ok() == self.file.canonicalize().ok()
     }
 
-    /// Returns the index of the record that belongs to this file, or that no other file can claim.
-    pub(super) fn choose(&self, records: &[Record]) -> Option<usize> {
-        let rank = |record: &Record| {
+    /// Chooses the record that belongs to this file, or else one that no other file can claim.
+    pub(super) fn choose(&self, records: &[Record]) -> Option<Chosen> {
+        let kinship = |record: &Record| {
             let Some(recorded) = &record.owner else {
-                return Some(2);
+                return Some(Kinship::Unowned);
             };
             match self.locate(recorded) {
-                _ if recorded.file == self.file => Some(0),
-                Some(place) if self.is_at(&place) => Some(0),
-                _ if recorded.commands == self.commands => Some(1),
-                // The file was renamed.
-                None => Some(3),
+                _ if recorded.file == self.file => Some(Kinship::SameFile),
+                Some(place) if self.is_at(&place) => Some(Kinship::SameFile),
+                _ if (&recorded.commands, &recorded.scripts) == (&self.commands, &self.scripts) => {
+                    Some(Kinship::Copy)
+                }
+                None => Some(Kinship::FileIsGone),
                 Some(_) => None,
             }
         };
         let ranked = records
             .iter()
             .enumerate()
-            .filter_map(|(index, record)| Some((rank(record)?, index)));
-        ranked.min().map(|(_, index)| index)
+            .filter_map(|(index, record)| Some((kinship(record)?, index)));
+        ranked
+            .min()
+            .map(|(kinship, index)| (index, kinship != Kinship::FileIsGone))
     }
+}
+
+/// Why a record can belong to a file, from the best reason.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kinship {
+    SameFile,
+    Copy,
+    /// The name alone has identified its pipeline, as in version 0.1.2.
+    Unowned,
+    /// Its file may have been renamed and edited.
+    FileIsGone,
 }

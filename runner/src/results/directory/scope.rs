@@ -3,6 +3,7 @@
 use super::names::ResultFile;
 use super::record::{Claim, NO_INPUT, Record, Source};
 use super::root::Root;
+use crate::results::Completeness;
 use quorate_work_queue::Name;
 use std::collections::BTreeSet;
 
@@ -12,8 +13,9 @@ pub(super) struct Scope {
     pub(super) root: Option<Root>,
     /// The inputs of the run.
     pub(super) sources: BTreeSet<Source>,
-    /// Whether the run has all its results.
-    pub(super) is_complete: bool,
+    /// The inputs that `--exclude` leaves out. They count as deleted.
+    pub(super) excluded: BTreeSet<String>,
+    pub(super) completeness: Completeness,
     pub(super) prunes: bool,
     /// See [`Maker`](super::record::Maker).
     pub(super) params: String,
@@ -62,7 +64,7 @@ impl Scope {
         let (own, mut deleted): (BTreeSet<&str>, BTreeSet<&str>) = inputs
             .into_iter()
             .partition(|input| self.covers(record, input, false));
-        deleted.retain(|input| self.is_complete && self.covers(record, input, true));
+        deleted.retain(|input| self.covers(record, input, true));
         let newer = record
             .claims()
             .filter(|claim| self.is_newer(claim) && self.has_params_of(claim));
@@ -77,6 +79,7 @@ impl Scope {
     /// Whether the run has an input. For the results of a whole run, it must have all inputs of that run.
     fn covers(&self, record: &Record, input: &str, or_deleted: bool) -> bool {
         let is_absent = |source: &Source| match source {
+            Source::File(name) if self.excluded.contains(name) => true,
             Source::File(name) => self.root.as_ref().is_some_and(|root| root.is_absent(name)),
             Source::Run(_) => true,
         };
@@ -132,10 +135,13 @@ impl Fates<'_> {
     /// Whether `--prune` removes a file that the run does not have.
     pub(super) fn is_prunable(&self, claim: &Claim) -> bool {
         let input = claim.input.as_str();
-        self.scope.is_complete
-            && (self.own.contains(input) || self.deleted.contains(input))
-            && !self.overtaken.contains(input)
-            && !self.scope.is_newer(claim)
+        let is_old = match self.scope.completeness {
+            Completeness::Unfinished => false,
+            // The run may lack any file of its own inputs only because of a skipped job.
+            Completeness::Skipped => input != NO_INPUT && self.deleted.contains(input),
+            Completeness::Complete => self.own.contains(input) || self.deleted.contains(input),
+        };
+        is_old && !self.overtaken.contains(input) && !self.scope.is_newer(claim)
     }
 
     pub(super) fn is_of_run(&self, input: &str) -> bool {

@@ -14,6 +14,7 @@ enum Mode {
     Complete,
     Held,
     Prune,
+    SkippedAndPrune,
     OtherParams,
     OtherStage,
     /// An input without a result has reached no filter.
@@ -79,8 +80,12 @@ impl Site {
         let scope = Scope {
             root,
             sources,
-            is_complete: mode != Mode::Held,
-            prunes: mode == Mode::Prune,
+            completeness: match mode {
+                Mode::Held => Completeness::Unfinished,
+                Mode::SkippedAndPrune => Completeness::Skipped,
+                _ => Completeness::Complete,
+            },
+            prunes: matches!(mode, Mode::Prune | Mode::SkippedAndPrune),
             params: maker.params.clone(),
             reached: places.clone().collect(),
             renewed: places.collect(),
@@ -132,10 +137,11 @@ impl Site {
 
 #[tokio::test]
 async fn only_the_results_of_the_inputs_of_a_complete_run_are_removed() {
-    use Mode::{Complete, Held, OtherParams, OtherStage, Prune, Unfiltered};
+    use Mode::{Complete, Held, OtherParams, OtherStage, Prune, SkippedAndPrune, Unfiltered};
     for (first, mode, second, error, expected) in [
         ("a:x=1 a:d/e/y=1 b:z=1", Complete, "a:x=2", "", "x=2 z=1"),
         ("a:x=1", Complete, "a", "", ""),
+        ("gone:x=1 a:y=1 :z=1", SkippedAndPrune, "a", "", "y=1 z=1"),
         ("a:x=1", Unfiltered, "a", "", "x=1"),
         ("a:x=1 a:y=1", OtherParams, "a:y=2 a:z=2", "", "x=1 y=2 z=2"),
         ("a:x=1", OtherParams, "a", "", "x=1"),

@@ -1,7 +1,7 @@
 //! Finds the modules that the scripts of a stage load, and that no key covers.
 //!
-//! A script that is copied into the directory of a job finds only declared modules there. One that runs in its own place also finds
-//! its other neighbors. The search reads the text of the scripts, so it misses a name that a script computes.
+//! A script that is copied into the directory of a job lacks such a module there. One that runs in its own place finds it, and
+//! its cached results outlast a change. The search reads the text of the scripts, so it misses a name that a script computes.
 
 mod node;
 mod python;
@@ -64,10 +64,8 @@ pub(crate) fn undeclared_modules(
         return Vec::new();
     };
     let scripts = Scripts::of_stage(stage, dir, env).find();
-    let in_place = scripts
-        .iter()
-        .filter(|script| runs_in_place(script, &project));
-    let loaded = loaded_by(in_place.map(|script| &script.path), &project);
+    let own = scripts.iter().filter(|script| is_own(script, &project));
+    let loaded = loaded_by(own.map(|script| &script.path), &project);
 
     let declared = stage.files.iter().map(|path| dir.join(path));
     let covered = declared.chain(scripts.into_iter().map(|script| script.path));
@@ -87,8 +85,8 @@ pub(crate) fn undeclared_modules(
     undeclared
 }
 
-/// Whether a script is the user's own, and can reach its neighbors. `PATH` mostly finds installed programs.
-fn runs_in_place(script: &Script, project: &Path) -> bool {
+/// Whether a script is the user's own. `PATH` mostly finds installed programs.
+fn is_own(script: &Script, project: &Path) -> bool {
     let is_from_path = script.lookup == Lookup::Environment && !script.word.contains(['/', '$']);
     let is_in_project = || {
         script
@@ -96,7 +94,7 @@ fn runs_in_place(script: &Script, project: &Path) -> bool {
             .canonicalize()
             .is_ok_and(|real| real.starts_with(project))
     };
-    !script.is_relative() && (!is_from_path || is_in_project())
+    !is_from_path || is_in_project()
 }
 
 /// Returns these scripts and all that they load, each with its real path and the one by which it is loaded.

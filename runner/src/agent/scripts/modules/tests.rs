@@ -50,10 +50,12 @@ fn python_imports_neighbors_and_packages_and_what_those_import() {
 }
 
 #[test]
-fn a_copied_script_reaches_no_neighbor() {
+fn a_script_needs_its_modules_whether_it_is_copied_or_not() {
     let files = [("step.py", "import a"), ("a.py", "")];
     assert_eq!(undeclared(&["./step.py"], &[], &files), ["a.py"]);
-    assert!(undeclared(&["sh", "-c", "python3 ./step.py"], &[], &files).is_empty());
+    let copied = ["sh", "-c", "python3 ./step.py"];
+    assert_eq!(undeclared(&copied, &[], &files), ["a.py"]);
+    assert!(undeclared(&copied, &["a.py"], &files).is_empty());
 }
 
 #[test]

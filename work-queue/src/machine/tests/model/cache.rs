@@ -165,7 +165,7 @@ impl World {
                         .iter_mut()
                         .find(|it| !it.is_evicted)
                         .unwrap()
-                        .is_evicted = true
+                        .is_evicted = true;
                 }
             }
         }
