@@ -51,6 +51,9 @@ pub struct Config {
     /// The longest pause between two searches for rows of `enqueue()` in that database, from 10 ms to one minute. The default is
     /// 100 ms. Each process also polls the log at this interval, but two to five times a second.
     pub store_poll: Duration,
+    /// The size of the files of the log. The space of a file is free once a snapshot covers all its entries.
+    #[doc(hidden)]
+    pub segment_bytes: u64,
     /// The StatefulSet to which this node belongs.
     #[doc(hidden)]
     pub stateful_set: Option<super::StatefulSet>,
@@ -114,6 +117,7 @@ impl Config {
             scrub_every: Duration::from_secs(86_400),
             store: None,
             store_poll: crate::replica::store::POLL_INTERVAL,
+            segment_bytes: crate::log::SEGMENT_BYTES,
             stateful_set: None,
             api_tls: None,
             api_connections_max: 0,

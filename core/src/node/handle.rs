@@ -358,6 +358,19 @@ impl<M: StateMachine> Node<M> {
         Ok(())
     }
 
+    /// Waits until this node has a snapshot of all entries that it has applied.
+    ///
+    /// # Errors
+    /// `storage_full`, or the timeout has ended.
+    #[doc(hidden)]
+    pub async fn compact_log(&self, timeout: Duration) -> Result<(), Error> {
+        let request = Request::Snapshot(self.shared.status.borrow().replica.applied);
+        let deadline = Instant::now() + timeout;
+        self.request_local(request, Duration::ZERO, deadline)
+            .await?;
+        Ok(())
+    }
+
     /// Sends a request to the replica of this node.
     pub(super) async fn request_local(
         &self,

@@ -159,7 +159,9 @@ async fn start_on<M: StateMachine>(
 ) -> Result<Node<M>, StartError> {
     let number = config.node;
     let memory_bytes = memory_bytes(&config)?;
-    let opened = blocking(&tasks, move || open(disk, number, M::NAME, memory_bytes)).await?;
+    let segment_bytes = config.segment_bytes;
+    let opening = move || open(disk, number, M::NAME, memory_bytes, segment_bytes);
+    let opened = blocking(&tasks, opening).await?;
     let is_member = opened.identity.cluster.is_some();
     if !is_member && config.join.is_none() {
         config.check_bootstrap()?;
@@ -297,6 +299,7 @@ fn open(
     node: NodeId,
     machine: &'static str,
     memory_bytes: u64,
+    segment_bytes_max: u64,
 ) -> Result<OpenedDataDir, StartError> {
     let mut identity = match Identity::load(&disk, node)? {
         Some(identity) => identity,
@@ -305,8 +308,8 @@ fn open(
     // Only a restore stores the name of the state machine before the directory belongs to a cluster.
     let is_restored = identity.cluster.is_none() && !identity.machine.is_empty();
     identity.claim(machine)?;
-    let segment_bytes = disk.space().map_or(log::SEGMENT_BYTES, |it| {
-        it.segment_bytes(log::SEGMENT_BYTES)
+    let segment_bytes = disk.space().map_or(segment_bytes_max, |space| {
+        space.segment_bytes(segment_bytes_max)
     });
     let (log, recovered) = Log::open(disk.clone(), &identity, segment_bytes)?;
     if is_restored && recovered.snapshot.is_none() {

@@ -60,7 +60,7 @@ impl LocalHost {
 
 /// Turns off the keep time, and waits until the expired and deleted rows are removed. Each log entry removes only some, and the
 /// replica adds entries of its own until none is left. It is therefore done if it adds none between two commands.
-async fn finish_sweeps(queue: &Queue) -> Result<()> {
+pub(super) async fn finish_sweeps(queue: &Queue) -> Result<()> {
     let service = queue.service();
     let mut settings = queue.blob_store().await?.settings;
     // The keep time protects backups and the uploads of other processes, and a local state has neither.

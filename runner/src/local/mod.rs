@@ -9,6 +9,7 @@ mod cleanup;
 mod leftovers;
 #[cfg(feature = "local")]
 mod open;
+mod repeats;
 mod socket;
 mod trim;
 

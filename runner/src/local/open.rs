@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// The time in which the replica must activate the newest machine level, which takes one log entry.
 const UPGRADE_MAX: Duration = Duration::from_secs(60);
+/// The size of the files of the log. Each start reads them, and a snapshot frees only whole ones.
+const SEGMENT_BYTES: u64 = 4 << 20;
 /// The content of the `.gitignore` of a state.
 const IGNORE_ALL: &[u8] = b"*\n";
 
@@ -42,6 +44,7 @@ impl LocalHost {
 
         let mut config = NodeConfig::single(dir.join("log"));
         config.upgrade_automatically = true;
+        config.segment_bytes = SEGMENT_BYTES;
         let started = Box::pin(Queue::embedded(config)).await;
         let queue = started.map_err(|error| start_error(named, error))?;
 

@@ -165,7 +165,11 @@ impl<'a> StartedRun<'a> {
                 let delivery = self.deliver_so_far().await.and_then(Result::err);
                 Ok(Ending::Held { error, delivery })
             }
-            None => self.deliver().await.map(Ending::Completed),
+            None => {
+                let written = self.deliver().await;
+                self.forget_repeated().await;
+                written.map(Ending::Completed)
+            }
         };
         self.warn_of_stale_results().await;
         Ok(ending?)
@@ -203,6 +207,19 @@ impl<'a> StartedRun<'a> {
             events.warn(format_args!("cannot shrink the cache: {error}"));
         }
         written
+    }
+
+    async fn forget_repeated(&self) {
+        let request = &self.validated.request;
+        let is_chosen_by_user = request.key.is_some() || request.resume.is_requested();
+        let may_repeat = self.is_edition_2() && !is_chosen_by_user && !self.run.is_existing();
+        if let Some(host) = self.runner.host.as_ref().filter(|_| may_repeat)
+            && let Err(error) = Box::pin(host.forget_repeated(&self.first)).await
+        {
+            request
+                .events
+                .warn(format_args!("cannot remove a repeated run: {error}"));
+        }
     }
 
     async fn warn_of_stale_results(&self) {

@@ -63,6 +63,7 @@ macro_rules! check_command {
                     }
                     then.map_err(|e| within("then", e))
                 }
+                Command::CleanRun { .. } => Ok(()),
                 Command::ExpireLeases { .. }
                 | Command::RevokeLeases { .. }
                 | Command::ForgetSessions { .. }

@@ -382,6 +382,7 @@ macro_rules! execute {
                     Command::Evict { queue, max } => Ok(self.evict_jobs(ctx, &queue, max)),
                     Command::ExpireQueues { queues } => Ok(self.expire_queues(ctx, &queues)),
                     Command::EvictCache { max } => Ok(self.evict_cache(max)),
+                    Command::CleanRun { pipeline, run } => self.clean_run(ctx, &pipeline, run),
                     Command::ShortenHistories { jobs } => Ok(self.shorten_histories(ctx, &jobs)),
                     Command::EvictAged { queue, max, with_files } => Ok(self.evict_aged(ctx, &queue, max, with_files)),
                     Command::HoldDeadLetters { hold } => Ok(self.hold_dead_letters(hold)),

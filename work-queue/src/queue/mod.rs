@@ -107,6 +107,16 @@ impl Queue {
         Some(self.node.as_ref()?)
     }
 
+    /// Lets an embedded replica replace its log by a snapshot, so that its next start replays nothing.
+    #[cfg(feature = "node")]
+    #[doc(hidden)]
+    pub async fn compact_log(&self) -> Result<(), Error> {
+        match &self.node {
+            Some(node) => node.compact_log(self.timeout).await,
+            None => Ok(()),
+        }
+    }
+
     /// Starts a single replica that keeps all data in memory, for tests and experiments.
     #[cfg(feature = "node")]
     pub async fn in_memory() -> Result<Self, StartError> {

@@ -93,6 +93,19 @@ impl Queue {
         self.done(Command::DeletePipeline { pipeline }).await
     }
 
+    /// Removes what a final run has only taken from the cache. Only an embedded replica offers this.
+    #[doc(hidden)]
+    pub async fn clean_run(&self, name: &Name, run: RunId) -> Result<(), Error> {
+        let pipeline = name.clone();
+        let clean = Command::CleanRun { pipeline, run };
+        for _ in 0..CLEAN_REQUESTS_MAX {
+            if self.execute(clean.clone()).await?.count()? == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the cached results of a pipeline, its final runs, and their jobs. The [cleanup](Queue::collect_blobs) then deletes their
     /// files after the keep time. Unfinished runs continue.
     pub async fn clean_pipeline(&self, name: &str) -> Result<(), Error> {

@@ -207,3 +207,55 @@ fn runs_without_changes_add_no_run_and_a_changed_variable_is_named() {
     says(&project, 0, &changed, "the variable TOKEN has changed");
     assert_eq!(take_ran(&project.path("")), "s s ");
 }
+
+#[test]
+fn runs_that_only_retry_a_dead_job_replace_each_other() {
+    let project = Project::new(&[]);
+    let script = format!(r#"grep -qv broken "$WORK_INPUT" || exit 65; {COPY}"#);
+    let spec = json!({"edition": 2, "stages": [counted("s", "map", &[], &script)]});
+    project.write("p.yaml", &spec.to_string());
+    for name in ["a", "b", "broken"] {
+        project.write(&format!("in/{name}"), name);
+    }
+    for _ in 0..4 {
+        project.ends(1, &format!("{RUN} --keep-going"));
+    }
+    assert_eq!(take_ran(&project.path("")), "s s s s s s ");
+    let count = |command| {
+        document(&project, command)["items"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    assert_eq!(count("pipeline runs p"), 2);
+    assert_eq!(count("jobs list p--s --state completed"), 4);
+    assert_eq!(count("jobs list p--s --state dead"), 4);
+}
+
+#[test]
+fn a_repeated_run_keeps_the_jobs_and_results_of_a_stage_without_a_cache() {
+    let project = Project::new(&[]);
+    let report = stage("report", "join", &["s"], r#"date +%N > "$out/report""#);
+    let stages = [
+        counted("s", "map", &[], COPY),
+        with(report, "cache", json!(false)),
+    ];
+    project.write(
+        "p.yaml",
+        &json!({"edition": 2, "stages": stages}).to_string(),
+    );
+    project.write("in/a", "a");
+    for _ in 0..4 {
+        project.ends(0, RUN);
+    }
+    assert_eq!(take_ran(&project.path("")), "s ");
+    let count = |command| {
+        document(&project, command)["items"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    assert_eq!(count("pipeline runs p"), 4);
+    assert_eq!(count("jobs list p--s --state completed"), 2);
+    assert_eq!(count("jobs list p--report --state completed"), 4);
+}

@@ -1,6 +1,9 @@
 //! `CleanPipeline`: removes everything that refers to the files of finished work, so that the cleanup can delete them. That is the
 //! cache of a pipeline, its final runs, and their jobs. Unfinished runs have their own references, and continue.
+//!
+//! `CleanRun` removes what a repeated run has only taken from the cache.
 
+use super::pipeline::StageRow;
 use crate::machine::state::rows::JobFlags;
 use crate::machine::state::store::{Ctx, QueueStateMachine, Sweep};
 use crate::machine::types::{JobId, Reply, RunId, State};
@@ -47,6 +50,47 @@ impl QueueStateMachine {
             count += 1;
         }
         Ok(Reply::Count(count as u64))
+    }
+
+    /// Replies with the number of rows that it has removed. A job that has run stays, because it has a log.
+    pub(in crate::machine) fn clean_run(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        name: &Name,
+        id: RunId,
+    ) -> Result<Reply, Error> {
+        let run = self.existing_run(name, id)?;
+        ensure!(
+            run.finished.is_some(),
+            InvalidArgument,
+            "run {id} is not final; wait for its end, or cancel it"
+        );
+        let has_only_cached = run.stages.iter().all(StageRow::is_wholly_cached);
+        self.claim_steps(self.capacity.operation_steps)?;
+        let jobs: Vec<JobId> = self.cached_jobs(id).take(self.capacity.steps).collect();
+        for job in &jobs {
+            self.remove(ctx, *job);
+        }
+        if jobs.is_empty() && has_only_cached {
+            self.expire_run(id);
+        }
+        Ok(Reply::Count(jobs.len() as u64))
+    }
+
+    /// Returns the completed jobs of a final run in its wholly cached stages.
+    fn cached_jobs(&self, id: RunId) -> impl Iterator<Item = JobId> {
+        let stages = self.pipelines.run(id).stages.iter().enumerate();
+        let cached = stages.filter(|(_, stage)| stage.is_wholly_cached());
+        // A queue can be deleted after its runs have ended.
+        let indexes =
+            cached.filter_map(|(number, stage)| Some((number, self.index.get(&stage.queue?)?)));
+        indexes.flat_map(move |(number, index)| {
+            index.in_state(State::Completed, 0).filter(move |job| {
+                let job = self.job(*job);
+                let link = job.stage().map(|link| (link.run, link.stage));
+                job.flags.has(JobFlags::RETIRED) && link == Some((id, number))
+            })
+        })
     }
 
     /// Whether a run of this pipeline is final or removed. The ID of a run contains a hash of the name.

@@ -189,6 +189,11 @@ impl StageRow {
     pub(in crate::machine) fn dead(&self) -> u64 {
         self.counts.dead - self.skipped
     }
+
+    /// Whether each of its completed jobs took its result from the cache.
+    pub(in crate::machine) fn is_wholly_cached(&self) -> bool {
+        self.cached == self.counts.completed
+    }
 }
 
 impl StageLink {

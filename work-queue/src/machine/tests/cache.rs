@@ -256,6 +256,35 @@ fn another_pipeline_with_the_same_queue_neither_reads_nor_cleans_an_entry() {
 }
 
 #[test]
+fn cleaning_a_run_removes_only_what_it_took_from_the_cache() {
+    let (mut rig, working) = started(spec(), "a");
+    let clean = |run| Command::CleanRun {
+        pipeline: name(PIPELINE),
+        run,
+    };
+    let has_job = |rig: &Rig, job| rig.machine.jobs.get(&job).is_some();
+    assert_eq!(code(rig.run(clean(working))), Code::InvalidArgument);
+    let stored = rig.complete_next(Store, 0);
+    let [(old, old_job), (new, new_job)] = [(); 2].map(|()| {
+        let (run, _) = rig.start(NewRun::new(items("a"))).unwrap();
+        (run, rig.complete_next(Reuse, 0))
+    });
+
+    assert_eq!(rig.run(clean(working)), Ok(Reply::Count(0)));
+    assert_eq!(rig.run(clean(old)), Ok(Reply::Count(1)));
+    assert_eq!(rig.run(clean(old)), Ok(Reply::Count(0)));
+    rig.drain();
+    assert_eq!(code(rig.run(clean(old))), Code::NotFound);
+    assert_eq!(
+        [stored, old_job, new_job].map(|job| has_job(&rig, job)),
+        [true, false, true]
+    );
+    assert_eq!([working, new].map(|run| rig.results(run).len()), [1, 1]);
+    assert!(rig.cached(0).entry.is_some() && rig.uses_file(1));
+    assert_eq!(rig.restored(100).memory_bytes(), rig.machine.memory_bytes());
+}
+
+#[test]
 fn a_clean_keeps_the_completed_jobs_of_an_unfinished_run() {
     let (mut rig, run) = started(spec(), "a b");
     let job = rig.complete_next(Store, 0);

@@ -755,6 +755,11 @@ fn an_evicted_entry_keeps_its_encoding() {
         rig.drain();
     }
     line(&mut out, "answer", &rig.ask(cache::lookup(0)).unwrap());
+    let clean = Command::CleanRun {
+        pipeline: name("p"),
+        run: RunId(7),
+    };
+    line(&mut out, "command", &clean);
     compare("golden_level_4_cache.txt", out, rig);
 }
 

@@ -350,6 +350,9 @@ pub enum Command {
     },
     /// Pauses a queue, and records that it has moved to the cluster that the text `to` names.
     MarkMoved { queue: Name, to: Arc<str> },
+    /// Sent by a local run that has repeated this completed one: removes a limited number of its jobs in stages that were wholly
+    /// cached. Removes the run too if that is true of all its stages. Replies with the count 0 once nothing is left.
+    CleanRun { pipeline: Name, run: RunId },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -495,6 +498,7 @@ impl Command {
             | Self::ConfigureBlobs { .. }
             | Self::CollectBlobs { .. }
             | Self::CleanPipeline { .. }
+            | Self::CleanRun { .. }
             | Self::EvictCache { .. }
             | Self::ShortenHistories { .. }
             | Self::EvictAged { .. }

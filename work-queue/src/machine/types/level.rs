@@ -25,6 +25,7 @@ impl Command {
             }
             Self::RedriveListed { .. } => Some("this selection of jobs"),
             Self::MarkMoved { .. } => Some("marking a queue as moved"),
+            Self::CleanRun { .. } => Some("cleaning a run"),
             Self::PutPipeline { spec, .. } if spec.keeps_times() => Some("keep_times"),
             Self::ShortenHistories { .. }
             | Self::EvictAged { .. }

@@ -58,6 +58,7 @@ impl Command {
             }
             Self::PutPipeline { pipeline, .. }
             | Self::CleanPipeline { pipeline }
+            | Self::CleanRun { pipeline, .. }
             | Self::DeletePipeline { pipeline } => (Role::Operator, Target::Named(pipeline)),
             Self::CollectBlobs { .. } => (Role::Operator, Target::Cluster),
             Self::DeleteQueue { queue } => (Role::Admin, Target::Queue(queue)),
@@ -144,6 +145,7 @@ impl Command {
             | Self::ExpireQueues { .. }
             | Self::Evict { .. }
             | Self::CleanPipeline { .. }
+            | Self::CleanRun { .. }
             | Self::EvictCache { .. }
             | Self::ShortenHistories { .. }
             | Self::EvictAged { .. }
