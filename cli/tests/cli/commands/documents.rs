@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// These run until they are stopped. Their stdout is a log, or belongs to another program.
-const SERVICES: &str =
-    "serve,sidecar,dev,work,source,run,adapt,pipeline work,watch-dir,election exec,bench";
+const SERVICES: &str = "serve,sidecar,dev,work,source,run,adapt,pipeline work,pipeline shell,watch-dir,election exec,bench";
 
 /// These print a line for each change.
 const STREAMS: &str =
@@ -94,6 +93,10 @@ impl Session {
         let [job, batch] =
             [&submitted["jobs"][0]["id"], &submitted["batch"]].map(|it| it.as_str().unwrap());
         self.dev.ends(1, &["jobs", "watch", job]);
+        assert_eq!(
+            self.run(&format!("jobs log {job}")),
+            json!({"job_id": job, "attempt": 1, "log": "", "truncated": false})
+        );
         assert_eq!(
             self.attempt(&format!("jobs outputs {job} --to outputs"))
                 .unwrap()

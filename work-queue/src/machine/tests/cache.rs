@@ -343,5 +343,6 @@ fn an_invalid_note_is_rejected_and_keeps_the_lease() {
     done.cache.as_mut().unwrap().file_bytes = u64::MAX;
     rig.settle(lease.id, Settlement::Complete(done)).unwrap();
     rig.drain();
-    assert!(rig.machine.cache.rows.is_empty());
+    let found = rig.cached(0);
+    assert!(found.entry.is_none() && found.evicted.is_some());
 }
