@@ -49,29 +49,25 @@ impl LocalHost {
             return Ok(());
         }
 
-        // The jobs come before the results, so that the results of each finished job are known.
-        let runs = self.queue.runs(view.pipeline.as_str(), usize::MAX).await?;
+        let mut runs = self.queue.runs(view.pipeline.as_str(), usize::MAX).await?;
         let has_ended =
             view.state == RunState::Completed && runs.iter().all(|run| run.state.is_final());
+        // The jobs are read before the results, so that the results of each finished job are known.
         let mut finished = BTreeSet::new();
         if !has_ended {
             finished = self.jobs_of_finished_inputs(spec, &view).await?;
+            runs = vec![view];
         }
-        let results = self
-            .results_of(if has_ended {
-                &runs
-            } else {
-                std::slice::from_ref(&view)
-            })
-            .await?;
+        let results = self.results_of(&runs).await?;
 
-        let is_delivered = |file: &BlobEntry| results.get(file.name.as_str()).copied();
-        stored.retain(|file| {
-            is_delivered(file).unwrap_or_else(|| {
-                has_ended || writer(&file.name).is_some_and(|job| finished.contains(&job))
-            })
+        stored.retain(|file| match results.get(file.name.as_str()) {
+            Some(has_stand_in) => *has_stand_in,
+            None => has_ended || writer(&file.name).is_some_and(|job| finished.contains(&job)),
         });
-        stored.sort_by_key(|file| (is_delivered(file).is_none(), file.modified));
+        stored.sort_by_key(|file| {
+            let is_intermediate = !results.contains_key(file.name.as_str());
+            (is_intermediate, file.modified)
+        });
         for file in stored {
             if bytes <= max {
                 break;

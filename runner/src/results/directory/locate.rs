@@ -1,7 +1,7 @@
 //! Finds the place of a run in the directory: its record, its root and its scope.
 
 use super::names::{self, Origin};
-use super::owner::{Owner, choose_by_run};
+use super::owner::{Chosen, Owner, choose_by_run};
 use super::record::{Record, Source};
 use super::root::{Root, absolute};
 use super::scope::Scope;
@@ -54,9 +54,9 @@ impl Directory<'_> {
         let chosen = match (found, self.owner()?) {
             (Some(run), owner) => choose_by_run(&records, run.id, &run.spec, owner.as_ref()),
             (None, Some(owner)) => owner.choose(&records),
-            (None, None) => (!records.is_empty()).then_some((0, true)),
+            (None, None) => records.first().map(|_| Chosen::certain(0)),
         };
-        let Some((index, is_certain)) = chosen else {
+        let Some(Chosen { index, is_certain }) = chosen else {
             return Ok(Record::new(self.path, name, &records));
         };
         let mut record = records.swap_remove(index);

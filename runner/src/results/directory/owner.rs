@@ -12,8 +12,21 @@ use std::path::{Path, PathBuf};
 /// A larger script is a program, and counts only with its size.
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
-/// The index of a record, and whether it certainly belongs to the pipeline.
-pub(super) type Chosen = (usize, bool);
+/// One of the records with the name of a pipeline.
+pub(super) struct Chosen {
+    pub(super) index: usize,
+    /// Whether no other pipeline can have written it.
+    pub(super) is_certain: bool,
+}
+
+impl Chosen {
+    pub(super) fn certain(index: usize) -> Self {
+        Self {
+            index,
+            is_certain: true,
+        }
+    }
+}
 
 /// The file of a pipeline at the last update. The other absolute paths show where it is after a project has moved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,21 +80,23 @@ pub(super) fn choose_by_run(
             .is_some_and(|owner| owner.commands == commands)
     };
     if let Some(index) = records.iter().position(|record| record.run == run) {
-        return Some((index, true));
+        return Some(Chosen::certain(index));
     }
     if let Some(index) = records.iter().position(has_commands) {
-        return Some((
-            index,
-            records.iter().filter(|record| has_commands(record)).count() == 1,
-        ));
+        let is_certain = records.iter().filter(|record| has_commands(record)).count() == 1;
+        return Some(Chosen { index, is_certain });
     }
     // The file was edited between the run and the last update, or the run belongs to another one.
-    match named {
-        Some(named) => named
-            .choose(records)
-            .map(|(index, is_certain)| (index, is_certain && named.commands == commands)),
-        None => Some((0, records.first()?.owner.is_none())),
-    }
+    let Some(named) = named else {
+        let is_certain = records.first()?.owner.is_none();
+        return Some(Chosen {
+            index: 0,
+            is_certain,
+        });
+    };
+    let mut chosen = named.choose(records)?;
+    chosen.is_certain &= named.commands == commands;
+    Some(chosen)
 }
 
 impl Owner {
@@ -134,9 +149,9 @@ impl Owner {
             .iter()
             .enumerate()
             .filter_map(|(index, record)| Some((kinship(record)?, index)));
-        ranked
-            .min()
-            .map(|(kinship, index)| (index, kinship != Kinship::FileIsGone))
+        let (kinship, index) = ranked.min()?;
+        let is_certain = kinship != Kinship::FileIsGone;
+        Some(Chosen { index, is_certain })
     }
 }
 
