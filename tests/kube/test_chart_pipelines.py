@@ -2,9 +2,14 @@
 
 import hashlib
 import json
+import shutil
+import tempfile
+import tomllib
 import unittest
+from pathlib import Path
 
 from rendering import WORKER, containers, objects, pods, render
+from support import CHART
 
 TOML = """# A comment: {{ .x }}
 image = "example/tools:1"
@@ -28,6 +33,20 @@ kind = "merger"
 [[stages]]
 name = "elsewhere"
 queue = "theirs"
+"""
+
+TOML_1_1 = r"""stages = [ # {
+  {
+    name = "a", # it's a comment, }
+    shell = '''echo "{a,}" # \e
+''',
+    env = { A = "\e\x41\\e\",}", B = '\x41', },
+    command = [
+      "a",
+    ],
+  },
+]
+last = 1
 """
 
 
@@ -110,6 +129,19 @@ class PipelinesTest(unittest.TestCase):
             self.assertEqual(data, {"key": "films", "pipeline": saved, key: script})
             items = [{"key": "pipeline", "path": name}, {"key": key, "path": "bin/My_step.sh", "mode": 0o555}]
             self.assertEqual(volume["items"], items)
+
+    def test_toml_1_1_is_rewritten_for_a_helm_that_reads_only_1_0(self):
+        chart = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (chart / "templates").mkdir()
+        shutil.copy(CHART / "Chart.yaml", chart)
+        shutil.copy(CHART / "templates/pipelines/_toml.tpl", chart / "templates")
+        (chart / "templates/a.yaml").write_text('a: x{{ include "quorate.asToml10" .Values.text | printf "%x" }}')
+        stage = {"name": "a", "shell": 'echo "{a,}" # \\e\n', "command": ["a"]}
+        stage["env"] = {"A": '\x1bA\\e",}', "B": "\\x41"}
+        for text, expected in (TOML_1_1, {"stages": [stage], "last": 1}), (TOML, tomllib.loads(TOML)):
+            rewritten = bytes.fromhex(render({"text": text}, chart=chart).stdout.split("a: x")[1]).decode()
+            self.assertEqual(tomllib.loads(rewritten), expected)
+            self.assertEqual(rewritten.count("\n"), text.count("\n"))
 
     def test_names_are_valid_and_unique(self):
         names = ["a_b", "a.b", "a-b", "a_", "7", "queue", "taken", "x" * 70, "x" * 71]

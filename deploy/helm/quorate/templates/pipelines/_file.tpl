@@ -11,8 +11,8 @@
 {{- if semverCompare "<3.17.0-0" $root.Capabilities.HelmVersion.Version }}
 {{- fail (printf "pipelines.%s.file is TOML, which needs Helm 3.17 or later; update Helm, or write the pipeline in YAML" $key) }}
 {{- end }}
-{{- /* An older Helm rejects the whole chart if a template names fromToml. */}}
-{{- $format = "toml" }}{{ $spec = tpl "{{ fromToml .text | toJson }}" (dict "text" $text "Template" $root.Template) | fromJson }}
+{{- $format = "toml" }}{{ $spec = include "quorate.fromToml" (list $root $text) | fromJson }}
+{{- if $spec.Error }}{{ $spec = include "quorate.fromToml" (list $root (include "quorate.asToml10" $text)) | fromJson }}{{ end }}
 {{- else }}
 {{- $spec = fromJson $text }}{{ if $spec.Error }}{{ $spec = fromYaml $text }}{{ end }}
 {{- end }}
