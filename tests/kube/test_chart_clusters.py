@@ -178,6 +178,25 @@ class ClustersTest(unittest.TestCase):
             done = render(values, "--is-upgrade", f"--set=workQueue.storage.size={size}", chart=chart)
             self.assertRegex(done.stderr, problem)
 
+    def test_a_published_chart_names_its_images_unless_a_value_names_others(self):
+        chart = self.copy_of_the_chart()
+        file = chart / "Chart.yaml"
+        file.write_text(file.read_text().replace('images: ""', "images: ghcr.io/acme"))
+        # `helm upgrade --reuse-values` keeps these defaults.
+        shutil.copy(RELEASED_VALUES, chart)
+        for settings, queue, tool in [
+            ("image.registry=", "ghcr.io/acme/work-queue", "ghcr.io/acme/quorate"),
+            ("image.registry=ghcr.io/acme", "ghcr.io/acme/work-queue", "ghcr.io/acme/quorate"),
+            ("global.imageRegistry=m/", "m/quorate/work-queue", "m/quorate/quorate"),
+            ("workQueue.image=r.example/quorate/work-queue", "r.example/quorate/work-queue", "ghcr.io/acme/quorate"),
+        ]:
+            found = re.findall(r"image: (\S+)", render({}, "--set", settings, chart=chart).stdout)
+            self.assertEqual(set(found), {f"{queue}:{VERSION}", f"{tool}:{VERSION}"}, settings)
+
+    def test_the_command_line_finds_the_version_of_the_chart(self):
+        labels = objects({})["ConfigMap/quorate-work-queue"]["metadata"]["labels"]
+        self.assertEqual(labels["quorate.dev/chart-version"], VERSION)
+
     def test_the_defaults_of_a_release_give_the_same_objects(self):
         # This is the effect of `helm upgrade --reuse-values`.
         chart = self.copy_of_the_chart()

@@ -6,3 +6,6 @@ version: 0.1.3
 appVersion: 0.1.3
 kubeVersion: ">=1.30.0-0"
 home: https://github.com/quorate/quorate
+annotations:
+  # HOST/NAMESPACE of the published images, which a release fills in.
+  quorate.dev/images: ""

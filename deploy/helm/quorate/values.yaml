@@ -11,7 +11,8 @@ global:
       adaptSecurityContext: auto
 
 image:
-  # A registry or a path that precedes quorate/…, such as registry.example/mirror.
+  # A registry or a path that precedes quorate/…, such as registry.example/mirror. Without one, a published chart uses the
+  # images that were published with it.
   registry: ""
   # The tag of all images of Quorate. The default is the version of the chart.
   tag: ""

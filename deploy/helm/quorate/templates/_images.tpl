@@ -14,11 +14,20 @@
 {{- dict "repository" (trimSuffix $ownTag $named) "tag" (splitList "@" $tag | first) "digest" $digest | toJson }}
 {{- end }}
 
-{{/* Takes (list $ IMAGE). */}}
+{{/*
+Takes (list $ IMAGE). The place of the published images is no value, so that the values of a user mean the same for each copy of the
+chart, and `--reuse-values` does not keep an old place.
+*/}}
 {{- define "quorate.image" -}}
 {{- $values := (index . 0).Values }}{{ $it := include "quorate.imageParts" . | fromJson }}
-{{- $registry := $values.image.registry | default ($values.global).imageRegistry -}}
-image: {{ with $registry }}{{ trimSuffix "/" . }}/{{ end }}{{ $it.repository }}:{{ $it.tag }}{{ with $it.digest }}@{{ . }}{{ end }}
+{{- $registry := $values.image.registry | default ($values.global).imageRegistry | default "" | trimSuffix "/" }}
+{{- $published := index (index . 0).Chart.Annotations "quorate.dev/images" }}
+{{- $isOurs := regexMatch "^quorate/(quorate|work-queue|leader-election|scatter-gather)$" $it.repository }}
+{{- $repository := list $registry $it.repository | compact | join "/" }}
+{{- if and $isOurs $published (has $registry (list "" $published)) }}
+{{- $repository = printf "%s/%s" $published (base $it.repository) }}
+{{- end -}}
+image: {{ $repository }}:{{ $it.tag }}{{ with $it.digest }}@{{ . }}{{ end }}
 imagePullPolicy: {{ $values.image.pullPolicy }}
 {{- end }}
 

@@ -46,7 +46,9 @@ QUORATE_BLOBS: {{ include "quorate.blobs" $root | quote }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
+  {{- /* The command line reads the version for its advice. On a pod, a new version would cause a restart. */}}
+  {{- $labels := dict "quorate.dev/chart-version" (splitList "+" $.Chart.Version | first) }}
+  {{- include "quorate.metadata" (list $ .name (dict "labels" $labels)) | nindent 2 }}
 data:
   {{- include "quorate.replicaSettings" (list $ .) | nindent 2 }}
 {{- end }}
