@@ -42,3 +42,24 @@ check_key() {
 require_release() {
     (cd "$DIST" 2> /dev/null && sha256sum --check --quiet SHA256SUMS) || fail "$DIST has no complete release; run make dist"
 }
+
+# Helm names the repository of a chart after the chart, and an image has that name too. So the chart needs a third level.
+check_registry() {
+    local meaning='the host and the namespace of the images in lowercase, such as ghcr.io/OWNER'
+    require REGISTRY "$meaning"
+    [[ $REGISTRY =~ ^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+)(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)+$ ]] || fail "REGISTRY is invalid; set it to $meaning" 2
+    [[ .${REGISTRY%%/*} != *.docker.io ]] || fail "Docker Hub has no paths such as $REGISTRY/charts/quorate; set REGISTRY to another host, such as ghcr.io/OWNER" 2
+}
+
+# pack_chart FROM TO: copies a packaged chart, and makes it name the images in REGISTRY, if that is set. The same chart and registry
+# give the same bytes, and the same time of the file, which Helm puts into the manifest.
+pack_chart() {
+    local unpacked time=2000-01-01T00:00:00Z
+    unpacked=$(mktemp -d)
+    tar xzf "$1" -C "$unpacked"
+    sed -i "s|^\( *quorate.dev/images:\).*|\1 \"${REGISTRY:-}\"|" "$unpacked/quorate/Chart.yaml"
+    (cd "$unpacked" && find quorate -type f | LC_ALL=C sort \
+        | tar c --files-from - --format gnu --mtime $time --mode 644 --owner 0 --group 0 --numeric-owner) | gzip --no-name > "$2"
+    touch --date $time "$2"
+    rm -rf "$unpacked"
+}
