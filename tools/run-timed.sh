@@ -11,5 +11,7 @@ case $status in
     117) result=skipped status=0 ;;
     *) result=failed ;;
 esac
+# The page of a green run must show what it has not tested.
+if [ $result = skipped ] && [ -n "${GITHUB_ACTIONS:-}" ]; then echo "::warning::$1 was skipped, because this runner cannot run it"; fi
 echo "== $1: $result in $times"
 exit $status
