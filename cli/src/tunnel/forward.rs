@@ -38,8 +38,8 @@ impl Forward {
         let (mut process, mut stdout) = kubectl.start(&args).await?;
         let address = tokio::select! {
             Some(address) = announced(&mut stdout) => address,
-            _ = process.wait() => return Err(kubectl.failure(&process)),
-            () = tokio::time::sleep(RESPONSE_MAX) => return Err(kubectl.timeout(&process)),
+            _ = process.wait() => return Err(kubectl.failure(&process.errors)),
+            () = tokio::time::sleep(RESPONSE_MAX) => return Err(kubectl.timeout(RESPONSE_MAX, &process.errors)),
         };
         let ended = CancellationToken::new();
         let forward = Self {

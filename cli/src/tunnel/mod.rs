@@ -11,6 +11,7 @@
 mod credentials;
 mod forward;
 mod kubectl;
+mod login;
 mod pods;
 mod relay;
 
@@ -88,7 +89,7 @@ fn start(release: Release, settings: Settings) -> Outcome<(Tunnel, Kubectl)> {
 async fn open(release: Release, settings: &Settings) -> Outcome<(Tunnel, Kubectl)> {
     let kubectl = Kubectl::new(release.clone(), settings.kube_context()).await;
     // The first request runs alone, because it may start a login.
-    let ready = pods::ready(&kubectl).await?;
+    let ready = pods::ready(&kubectl.with_login()).await?;
     let ((ca, authorization), first) = tokio::try_join!(
         Box::pin(credentials::read(&kubectl, settings)),
         Box::pin(pods::forward_to_any(&kubectl, &ready)),

@@ -84,6 +84,9 @@ async fn remedy(
     };
     Some(match (lack, tunnel::kubectl().filter(|_| has_command)) {
         (Lack::Command, kubectl) => {
+            if let Some(kubectl) = kubectl {
+                release::look_up_chart(kubectl).await;
+            }
             let command = kubectl.map_or(work, |it| release::upgrade(it, pipeline));
             format!(
                 "they have another file than this run; if theirs is outdated, replace them with `{command}`"

@@ -20,9 +20,13 @@ use std::time::Duration;
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
 /// The limit of Kubernetes on the size of a ConfigMap.
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
+/// The label with which the chart records its version, on the ConfigMap of the work queue.
+const VERSION_LABEL: &str = "quorate.dev/chart-version";
 
 /// The files of the pipeline that this process runs.
 static SOURCE: OnceLock<Source> = OnceLock::new();
+/// The version of the chart of the release, if it is known.
+static CHART_VERSION: OnceLock<String> = OnceLock::new();
 
 struct Source {
     pipeline: Name,
@@ -51,7 +55,9 @@ pub(crate) async fn compare(file: &str, definition: &Definition, output: Output)
         return Ok(());
     };
     let release = &kubectl.release.name;
-    let Some(maps) = list(kubectl, "configmaps", &labels(kubectl, name)).await else {
+    let labels = labels(kubectl, name);
+    let (maps, ()) = tokio::join!(list(kubectl, "configmaps", &labels), look_up_chart(kubectl));
+    let Some(maps) = maps else {
         if !source.scripts.is_empty() {
             output.warn(format_args!(
                 "cannot list configmaps, so the release {release} may have other scripts than you"
@@ -117,6 +123,7 @@ pub(super) async fn remedy(kubectl: &Kubectl, pipeline: &Name, stages: &[&str]) 
             kubectl.options("--context")
         )
     };
+    look_up_chart(kubectl).await;
     let upgrade = upgrade(kubectl, pipeline);
     let pods = list(kubectl, "pods", &labels).await.unwrap_or_default();
     if pods.iter().any(tunnel::is_ready) {
@@ -174,6 +181,21 @@ pub(super) fn file() -> &'static str {
     SOURCE.get().map_or("FILE", |source| source.file.as_str())
 }
 
+/// Finds the version of the installed chart for [`upgrade`].
+pub(super) async fn look_up_chart(kubectl: &Kubectl) {
+    if CHART_VERSION.get().is_some() {
+        return;
+    }
+    let release = &kubectl.release.name;
+    let labels = format!("app.kubernetes.io/instance={release},{VERSION_LABEL}");
+    let maps = list(kubectl, "configmaps", &labels).await;
+    for map in maps.iter().flatten() {
+        if let Some(version) = map["metadata"]["labels"][VERSION_LABEL].as_str() {
+            CHART_VERSION.get_or_init(|| shell_word(version));
+        }
+    }
+}
+
 /// Returns the command that gives a release the file and the scripts of a pipeline. A release does not record where its chart is.
 pub(super) fn upgrade(kubectl: &Kubectl, pipeline: &Name) -> String {
     let key = |name: &str| name.replace('.', "\\.");
@@ -190,7 +212,11 @@ pub(super) fn upgrade(kubectl: &Kubectl, pipeline: &Name) -> String {
         values += &set(&format!("scripts.{}", key(name)), &path.to_string_lossy());
     }
     let (options, release) = (kubectl.options("--kube-context"), &kubectl.release.name);
-    format!("helm upgrade {release} CHART {options} --reuse-values --wait{values}")
+    // Without a version, Helm takes the newest chart of a registry, which would upgrade the servers too.
+    let version = CHART_VERSION.get().map_or("VERSION", String::as_str);
+    format!(
+        "helm upgrade {release} CHART --version {version} {options} --reuse-values --wait{values}"
+    )
 }
 
 fn labels(kubectl: &Kubectl, pipeline: &Name) -> String {

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-const UPGRADE: &str = r"`helm upgrade q CHART -n media --reuse-values --wait --set-file pipelines.p.file=p.json --set-file 'pipelines.p.scripts.s\.sh=s.sh'`";
+const UPGRADE: &str = r"`helm upgrade q CHART --version 1.2.3 -n media --reuse-values --wait --set-file pipelines.p.file=p.json --set-file 'pipelines.p.scripts.s\.sh=s.sh'`";
 
 /// Returns the processes of `kubectl port-forward`, in the order of their start.
 fn forwards(release: &Release) -> Vec<Pid> {
@@ -75,6 +75,40 @@ fn each_obstacle_is_named() {
     release.ends(69, with_files, "no pod of the work queue is ready");
     release.write("deny-list", "");
     release.ends(78, with_files, "to list pods");
+}
+
+#[test]
+fn a_login_shows_its_prompt_while_it_waits_and_keeps_its_browser() {
+    log_in_before("get");
+    // The kubectl of Google Cloud does this.
+    log_in_before("config");
+}
+
+#[test]
+fn a_failed_login_is_explained() {
+    let release = Release::new();
+    release.write("login-get", "echo 'the code has expired' >&2; exit 1");
+    release.ends(69, "queue list", "context first: the code has expired");
+}
+
+fn log_in_before(verb: &str) {
+    let release = Release::new();
+    // Each loop also ends when the directory of the test is removed.
+    let login = "rm $0
+        wait_for() { while [ -e context ] && [ ! -e $1 ]; do sleep 0.05; done; }
+        (wait_for ended; echo 'a message of the browser' >&2 && echo runs > browser) &
+        printf 'enter the code ABCD: ' >&2
+        wait_for entered";
+    release.write(&format!("login-{verb}"), login);
+    let log = std::fs::File::create(release.dir.path().join("log")).unwrap();
+    let mut command = release.command("queue list");
+    command.stdout(std::process::Stdio::null()).stderr(log);
+    let listing = command.spawn().unwrap();
+    release.wait_for("log", "enter the code ABCD: ");
+    release.write("entered", "");
+    assert_eq!(crate::chain::wait(listing), 0);
+    release.write("ended", "");
+    release.wait_for("browser", "runs");
 }
 
 #[test]
@@ -176,6 +210,10 @@ fn a_run_names_the_upgrade_if_the_release_has_other_files() {
         "pipeline run p.json 1",
         "has no workers for the pipeline p",
     );
+    let chart = release.read("chart");
+    release.list("chart", &[]);
+    release.ends(0, "pipeline run p.json 5", "CHART --version VERSION -n");
+    release.write("chart", &chart);
     let mut map = json!({"data": {"pipeline": release.read("p.json")}});
     map["data"][format!("script-{}", hex(&Sha256::digest("s.sh")[..8]))] = "true\n".into();
     release.list("configmaps", &[map]);

@@ -47,6 +47,8 @@ impl Release {
             "replicas",
             &[pod("unready", "False"), pod("a", "True"), pod("b", "True")],
         );
+        let labels = json!({"quorate.dev/chart-version": "1.2.3"});
+        release.list("chart", &[json!({"metadata": {"labels": labels}})]);
         for name in ["a", "b"] {
             start_pod(release.dir.path().join(name), release.dev.address);
         }
