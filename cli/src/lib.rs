@@ -12,6 +12,7 @@ mod confirm;
 mod connect;
 mod contexts;
 mod doctor;
+mod endpoint;
 mod errors;
 mod help;
 mod local;

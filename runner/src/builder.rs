@@ -1,5 +1,6 @@
 //! The public way to start a run and to wait for it. The work happens in a task, so it does not depend on anyone reading its events.
 
+use crate::agent::EndpointOptions;
 use crate::choice::ResumeOptions;
 use crate::definition::{self, Definition};
 use crate::error::{Error, Result};
@@ -122,6 +123,18 @@ impl RunBuilder {
     /// progress show `***` instead of it. [`RunBuilder::start`] fails if the value is empty.
     pub fn secret(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.workers.secrets.insert(name.into(), value.into());
+        self
+    }
+
+    /// Gives the stages with `http` of a local run the files and directories of a command. Headers such as `Work-Input-Dir` name them.
+    pub fn http_files(mut self) -> Self {
+        self.workers.endpoint.has_files = true;
+        self
+    }
+
+    /// Sends the bearer token in this file to the stages with `http` of a local run.
+    pub fn http_token_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.workers.endpoint.token_file = Some(file.into());
         self
     }
 
@@ -249,6 +262,11 @@ impl RunBuilder {
         if !self.runner.is_local() && (slots.is_some() || !env.is_empty()) {
             return Err(Error::usage(
                 "slots and env apply only to a local runner; on a cluster, pass them to `quorate pipeline work`",
+            ));
+        }
+        if !self.runner.is_local() && self.workers.endpoint != EndpointOptions::default() {
+            return Err(Error::usage(
+                "the options of endpoints apply only to a local runner; on a cluster, pass them to `quorate pipeline work`",
             ));
         }
         if !self.runner.is_local() && !self.workers.secrets.is_empty() {

@@ -58,7 +58,7 @@ const RUNNER: &[&[&str]] = &[
 
 /// The modules of `cli/src`, in the same form.
 const CLI: &[&[&str]] = &[
-    &["errors", "parse", "table"],
+    &["endpoint", "errors", "parse", "table"],
     &["advice", "runtime"],
     &["output"],
     &[

@@ -3,6 +3,7 @@
 use super::queue::note_if_queue_is_new;
 use crate::adapter::{Adapters, Logs};
 use crate::connect;
+use crate::endpoint::EndpointFlags;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::runtime::cannot_start;
@@ -32,7 +33,8 @@ macro_rules! examples {
     sh -c 'convert \"$WORK_INPUT_DIR\"/* -resize 50% \"$WORK_OUTPUT_DIR/small.png\"'
   quorate work transcode --slots 2 --blobs file:///srv/blobs -- ./transcode.sh
   quorate work hello --stdout result -- sh -c 'cat \"$WORK_ITEM_FILE\"'
-  quorate work mail --http http://localhost:8080/jobs"
+  quorate work mail --http http://localhost:8080/jobs
+  quorate work resize --http http://localhost:8080/resize --http-files"
     };
 }
 
@@ -74,13 +76,21 @@ The last line of the progress file counts. It has one of these forms:
 The manifest has one line of JSON for each job, by index:
   {\"index\":0,\"job_id\":\"j1…\",\"state\":\"completed\",\"attempts\":1,\"result\":{\"n\":7},
    \"outputs\":[{\"path\":\"/…/000000-a.txt\",\"uri\":\"…\",\"sha256\":\"…\",\"size\":9}]}
-A result that is not JSON is in result_base64."
+A result that is not JSON is in result_base64.
+
+With --http, the body of a POST request is the payload, and the variables are
+headers: Work-Job-Id for WORK_JOB_ID. Those with paths need --http-files.
+A closed connection means that the job must stop. The status decides:
+  2xx        completes the job, with the body as its result
+  429, 503   return the job to the queue, as a closed port does
+  other 4xx  make the job a dead letter
+  other      record a failed attempt"
     };
 }
 
 /// Be a worker: run a command for each job of a queue
 ///
-/// With --http, the worker calls an endpoint on this host instead. `quorate workers` shows the workers that are connected.
+/// With --http, the worker calls an HTTP endpoint instead. `quorate workers` shows the workers that are connected.
 #[derive(Debug, Args)]
 #[command(
     after_help = concat!(examples!(), "\n\n`quorate work --help` describes the files, variables and exit codes of the command."),
@@ -94,11 +104,11 @@ pub(crate) struct Work {
         last = true,
         value_name = "COMMAND",
         required_unless_present = "http",
-        conflicts_with = "http"
+        conflicts_with_all = ["http", "http_files", "http_token_file", "http_no_backoff"]
     )]
     command: Vec<OsString>,
-    /// Post each payload to this endpoint on this host instead
-    #[arg(long, value_name = "URL", conflicts_with_all = ["env", "secret", "user", "stdout", "image"])]
+    /// Post each payload to this http or https URL instead
+    #[arg(long, value_name = "URL", conflicts_with_all = ["env", "secret", "stdout", "image"])]
     http: Option<String>,
     /// Run each attempt in a container of this image, with Docker or Podman
     #[arg(long, value_name = "IMAGE")]
@@ -128,7 +138,7 @@ pub(super) struct WorkerOptions {
     /// Pass this variable to the command, but keep it out of the cache key and mask it in logs; can be repeated
     #[arg(long, value_name = "NAME")]
     secret: Vec<OsString>,
-    /// Run the command as this user, which requires root
+    /// Run the command as this user, or give it the directories of --http-files; this requires root
     #[arg(long, visible_alias = "uid", value_name = "NAME|UID[:GID]")]
     user: Option<User>,
     /// Parent of the directory of each attempt, which only this user may write to; by default in the system's directory for
@@ -151,6 +161,8 @@ pub(super) struct WorkerOptions {
     #[arg(long)]
     no_fetch_children: bool,
     #[command(flatten)]
+    endpoint: EndpointFlags,
+    #[command(flatten)]
     flags: WorkFlags,
 }
 
@@ -164,6 +176,14 @@ enum StdoutArg {
 
 impl Work {
     pub(crate) fn run(self, output: Output) -> Outcome {
+        if self.http.is_some()
+            && self.options.user.is_some()
+            && !self.options.endpoint.options().has_files
+        {
+            return Err(Failure::usage(
+                "--user has no effect on an endpoint without files; add --http-files, or leave it out",
+            ));
+        }
         let task = match self.http {
             Some(url) => JobExecutor::Http(url),
             None => JobExecutor::Command(self.command),
@@ -233,6 +253,7 @@ impl WorkerOptions {
     fn config(self, mut config: agent::Config, settings: &Settings) -> agent::Config {
         config.slots = self.slots as usize;
         config.lease = self.lease;
+        config.endpoint = self.endpoint.options();
         config.grace = self.kill_grace;
         config.drain = settings.shutdown_grace_ms.duration();
         config.blobs = settings.blobs.as_ref().map(|url| url.0.clone());

@@ -1,5 +1,6 @@
 //! The groups of flags that describe a run, and their values for the runner.
 
+use crate::endpoint::EndpointFlags;
 use crate::errors::{Failure, Outcome};
 use crate::parse;
 use clap::Args;
@@ -85,6 +86,7 @@ impl CopyOptions {
 }
 
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("endpoint").multiple(true).requires("local").args(["http_files", "http_token_file", "http_no_backoff"]))]
 pub(crate) struct LocalOptions {
     /// With --local: the jobs of each stage to execute concurrently; by default the number of cores, or as many as its resources allow
     #[arg(long, value_name = "N", requires = "local", value_parser = clap::value_parser!(u16).range(1..=i64::from(SLOTS_MAX)))]
@@ -101,6 +103,8 @@ pub(crate) struct LocalOptions {
     /// With --local: the container engine for images; by default the first of docker and podman that works
     #[arg(long, value_name = "PROGRAM", requires = "local")]
     engine: Option<OsString>,
+    #[command(flatten)]
+    endpoint: EndpointFlags,
 }
 
 impl LocalOptions {
@@ -115,6 +119,7 @@ impl LocalOptions {
                 .collect(),
             secrets: Secrets::from_environment(&self.secret).map_err(Failure::config)?,
             engine: self.engine.clone(),
+            endpoint: self.endpoint.options(),
         })
     }
 }

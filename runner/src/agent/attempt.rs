@@ -1,49 +1,35 @@
-//! One attempt to run a job with a command, from its input files to its outcome.
+//! The steps of an attempt with a directory that a command and an endpoint share: its inputs, progress, checkpoints and outputs.
 
 use super::cache::KeyedJob;
 use super::checkpoint::{self, Checkpoints};
-use super::config::ShutdownTimes;
 use super::display::Entry;
 use super::emit::Emitter;
 use super::files::{self, InputTimes, Layout, io_failure};
-use super::image::{Image, engine_failure};
-use super::process::{Process, Variables};
+use super::manifest;
+use super::process::Variables;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
 use super::scripts::Script;
-use super::setup::Setup;
 use super::workdir::{AttemptDir, OUTPUT};
-use super::{cause, manifest, stage};
+use super::workspace::Workspace;
 use bytes::Bytes;
-use futures::FutureExt as _;
 use quorate_core::lock;
-use quorate_core::supervisor::Exit;
 use quorate_work_queue::internal::{blocking, is_value_or_command_result};
-use quorate_work_queue::machine::{Blob, Failure, Lease, Settlement, StageKind, limits};
-use quorate_work_queue::{BlobError, Blobs, Context, Queue, StopReason};
-use rustix::process::Signal;
-use std::future::poll_fn;
-use std::io;
-use std::pin::pin;
+use quorate_work_queue::machine::{Completion, Failure, Lease, Settlement, limits};
+use quorate_work_queue::{BlobError, Blobs, Context, Queue};
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
 use std::time::Duration;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-
-/// Exit code of a command that cannot run now (EX_TEMPFAIL of sysexits.h).
-const EXIT_RETRY: i32 = 75;
-/// Exit code of a command for which no attempt can succeed (EX_DATAERR of sysexits.h).
-const EXIT_DEAD: i32 = 65;
 
 /// Interval at which the progress file is read.
-const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+pub(super) const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 /// Interval at which the checkpoint directory is examined. Each checkpoint is a write to the replicated log.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
+pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
 
-/// One attempt to run a job with the configured command.
+/// One attempt to run a job in a directory.
 pub(super) struct Attempt<'a> {
-    pub(super) setup: &'a Setup,
+    pub(super) workspace: &'a Workspace,
     pub(super) queue: &'a Queue,
     pub(super) entry: &'a Entry<'a>,
     pub(super) lease: &'a Lease,
@@ -52,6 +38,20 @@ pub(super) struct Attempt<'a> {
     pub(super) scripts: &'a [Script],
     /// `None` unless the job belongs to a pipeline of edition 2.
     pub(super) keyed: Option<&'a KeyedJob>,
+}
+
+/// An attempt whose directory has all its inputs.
+pub(super) struct PreparedAttempt {
+    /// The prefix of the files that it stores.
+    pub(super) prefix: String,
+    /// The variables of edition 2.
+    pub(super) variables: Variables,
+    pub(super) checkpoints: Checkpoints,
+}
+
+/// Whether the outputs of an attempt contain its result.
+pub(super) fn has_result(completion: &Completion) -> bool {
+    !completion.result.is_empty() || completion.outputs.iter().any(is_value_or_command_result)
 }
 
 /// Returns a function that prefixes the error of a failure with the step that failed.
@@ -64,7 +64,7 @@ fn failed_step(step: &str) -> impl FnOnce(Failure) -> Failure {
 
 /// Like `failed_step`, but for a step before the start of the command. The attempt does not count, because the cause is often
 /// local to this worker, such as its disk or the directory of its blob store.
-fn cannot_start(step: &str) -> impl FnOnce(Failure) -> Failure {
+pub(super) fn cannot_start(step: &str) -> impl FnOnce(Failure) -> Failure {
     move |failure| failed_step(step)(failure).uncounted()
 }
 
@@ -90,173 +90,78 @@ pub(super) async fn transfer<T>(
 }
 
 impl<'a> Attempt<'a> {
-    pub(super) async fn run(&self) -> Result<Settlement, Failure> {
-        let agent = &self.setup.dir;
-        let dir = AttemptDir::create(agent, self.lease, self.scripts)
+    pub(super) fn create_dir(&self) -> Result<AttemptDir, Failure> {
+        let agent = &self.workspace.dir;
+        AttemptDir::create(agent, self.lease, self.scripts)
             .map_err(io_failure(&agent.path().to_string_lossy()))
-            .map_err(cannot_start("cannot create the work directory"))?;
-        let result = self.run_in(&dir).await;
-        dir.remove().await;
-        result.map_err(|failure| self.setup.mask.failure(failure))
+            .map_err(cannot_start("cannot create the work directory"))
     }
 
-    async fn run_in(&self, dir: &AttemptDir) -> Result<Settlement, Failure> {
-        let (prefix, env) = tokio::select! {
-            prepared = self.transfer(self.prepare(dir)) => prepared?,
-            () = self.context.cancelled() => return Ok(Settlement::Release),
-        };
-        let image = tokio::select! {
-            image = Box::pin(self.image()) => image?,
-            () = self.context.cancelled() => return Ok(Settlement::Release),
+    /// Removes the directory, and the secrets in a failure.
+    pub(super) async fn end(
+        &self,
+        dir: AttemptDir,
+        result: Result<Settlement, Failure>,
+    ) -> Result<Settlement, Failure> {
+        dir.remove().await;
+        result.map_err(|failure| self.workspace.mask.failure(failure))
+    }
+
+    /// Fills the directory. Returns `None` if the job must stop meanwhile.
+    pub(super) async fn prepare(
+        &self,
+        dir: &AttemptDir,
+    ) -> Result<Option<PreparedAttempt>, Failure> {
+        let (prefix, variables) = tokio::select! {
+            fetched = self.transfer(self.fetch(dir)) => fetched?,
+            () = self.context.cancelled() => return Ok(None),
         };
         let mut checkpoints = match self.lease.checkpoint {
             Some(_) => Checkpoints::new(&dir.dir, &prefix).await,
             None => Checkpoints::empty(&dir.dir, &prefix),
         };
         checkpoints.key = self.keyed.map(KeyedJob::checkpoint_key);
-        let emitter =
-            Emitter::new(self, dir, &prefix).map_err(cannot_start("cannot watch for items"))?;
-        let mut process = Process::start(
-            self.setup,
-            dir,
-            self.lease,
-            (&image, env),
-            self.context.run_until(),
-        )
-        .await
-        .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
-        .map_err(cannot_start("cannot start the command"))?;
-        let (succeeded, can_emit) = (CancellationToken::new(), emitter.is_some());
-        let emitting = async {
-            match emitter {
-                Some(emitter) => emitter.run(&succeeded).await,
-                None => Ok(false),
-            }
-        };
-        // Emitting ends with the first signal to the command. It may then close an incomplete item, which the next attempt could
-        // not replace. The future is dropped as soon as it is not needed, because its uploads hold buffers that all slots share.
-        let (mut emitting, is_signaled) = (Some(emitting.boxed()), process.signal_check());
-        let until_signal = poll_fn(|task| {
-            let is_signaled = is_signaled();
-            if self.context.is_cancelled() || is_signaled == Some(true) {
-                emitting = None;
-            }
-            let (Some(running), Some(false)) = (&mut emitting, is_signaled) else {
-                return Poll::Pending;
-            };
-            let ended = std::task::ready!(running.poll_unpin(task));
-            emitting = Some(std::future::ready(ended.clone()).boxed());
-            Poll::Ready(ended)
-        });
-        let exit = tokio::select! {
-            exit = self.supervise(&mut process, dir, &mut checkpoints) => exit,
-            // A failure to emit ends the attempt at once. After a request to stop, it is ignored, so that the command still gets
-            // its grace period.
-            Some(failure) = until_signal.map(|ended| ended.err().filter(|_| !self.context.is_cancelled())), if can_emit => {
-                // The processes have ended even if this fails.
-                let _ = process.stop(Duration::ZERO, || self.context.run_until()).await;
-                return Err(failure);
-            }
-        };
-        let exit =
-            exit.map_err(|error| Failure::new(format!("cannot wait for the command: {error}")))?;
-        let exit = exit.filter(|_| !process.was_signaled());
-        let Some((exit, emitting)) = exit.zip(emitting) else {
-            // The command was stopped. Its exit code is ignored, because many commands exit with 0 after SIGTERM without
-            // finishing.
-            self.transfer(self.save_checkpoint(&mut checkpoints, true))
-                .await;
-            if self.context.stop_reason() == Some(StopReason::LeaseEnded) {
-                // The output shows at which point the command hung. After a timeout, the queue replaces the error.
-                return Err(Failure {
-                    log_tail: process.log_tail().into(),
-                    ..Failure::new(quorate_work_queue::machine::STALLED)
-                });
-            }
-            if !self.context.is_cancelled() {
-                // Until the signal reaches this worker, it would lease the job again.
-                self.context.drains_soon().await;
-            }
-            return Ok(Settlement::Release);
-        };
-        let stage = self.lease.stage.as_deref();
-        let is_dropped = stage.is_some_and(|stage| stage::drops(stage, exit));
-        let fault = process.fault(exit, self.setup, dir);
-        if fault.is_none() && (exit == Exit::Code(0) || is_dropped) {
-            succeeded.cancel();
-            let has_emitted = tokio::select! {
-                biased;
-                () = self.context.cancelled(), if stage.is_some() => return Ok(Settlement::Release),
-                emitted = self.transfer(emitting) => emitted?,
-            };
-            let handover = match stage.map(|stage| stage.kind) {
-                Some(StageKind::Splitter) => stage::read_routes(dir).await?,
-                _ => stage::drop_if(is_dropped || has_emitted),
-            };
-            let blobs = self.setup.blobs.as_ref().map(Blobs::with_long_retries);
-            // The next stage receives a large result as a file, whether or not this worker has a blob store.
-            let result_max =
-                stage.map_or(self.queue.inline_bytes_max(), |_| limits::RESULT_BYTES_MAX);
-            let stored = files::store_folder(
-                blobs.as_ref(),
-                &dir.dir,
-                OUTPUT,
-                &prefix,
-                self.layout(&prefix),
-                result_max,
-            );
-            let stored = self.transfer(stored).await;
-            let mut outcome = stored.map_err(failed_step("cannot store the outputs"))?;
-            if let Some(stdout) = process.result()
-                && outcome.result.is_empty()
-                && !outcome.outputs.iter().any(is_value_or_command_result)
-            {
-                self.transfer(files::add_stdout(self.queue, &mut outcome, stdout))
-                    .await?;
-            }
-            outcome.log = self.store_log(process.log(), &prefix).await;
-            outcome.handover = handover.boxed();
-            return Ok(Settlement::Complete(outcome));
-        }
-        drop(emitting);
-        self.transfer(self.save_checkpoint(&mut checkpoints, true))
-            .await;
-        if self.context.is_cancelled()
-            || (is_by_end_signal(exit) && self.context.drains_soon().await)
-        {
-            return Ok(Settlement::Release);
-        }
-        Err(Failure {
-            log: self.store_log(process.log(), &prefix).await,
-            ..failed(exit, fault, &process)
-        })
+        Ok(Some(PreparedAttempt {
+            prefix,
+            variables,
+            checkpoints,
+        }))
     }
 
-    async fn image(&self) -> Result<Image, Failure> {
-        let run = self.lease.stage.as_ref().map(|stage| stage.run);
-        match (self.keyed, self.setup.place.containers()) {
-            (Some(job), _) => Ok(job.image.clone()),
-            (None, Some(containers)) => containers.image(run).await.map_err(engine_failure),
-            (None, None) => Ok(Image::default()),
-        }
+    pub(super) fn emitter(
+        &self,
+        dir: &AttemptDir,
+        prefix: &'a str,
+    ) -> Result<Option<Emitter<'a>>, Failure> {
+        Emitter::new(self, dir, prefix).map_err(cannot_start("cannot watch for items"))
     }
 
-    /// Stores the output of a command, if there is a blob store. If this fails, the attempt is reported without the log.
-    async fn store_log(&self, log: Vec<u8>, prefix: &str) -> Option<Box<Blob>> {
-        let blobs = self.setup.blobs.as_ref().filter(|_| !log.is_empty())?;
-        let name = format!("{prefix}.log/attempt.log");
-        let stored = self.transfer(blobs.put(&name, log.into())).await;
-        let warn = |error: BlobError| tracing::warn!(queue = %self.lease.queue, job = %self.lease.job, %error, "the log was not stored");
-        stored.map(Box::new).map_err(warn).ok()
+    /// Stores the output directory under `prefix`.
+    pub(super) async fn store_outputs(
+        &self,
+        dir: &AttemptDir,
+        prefix: &str,
+    ) -> Result<Completion, Failure> {
+        let blobs = self.workspace.blobs.as_ref().map(Blobs::with_long_retries);
+        // The next stage receives a large result as a file, whether or not this worker has a blob store.
+        let result_max = match self.lease.stage {
+            Some(_) => limits::RESULT_BYTES_MAX,
+            None => self.queue.inline_bytes_max(),
+        };
+        let layout = self.layout(prefix);
+        let storing =
+            files::store_folder(blobs.as_ref(), &dir.dir, OUTPUT, prefix, layout, result_max);
+        let stored = self.transfer(storing).await;
+        stored.map_err(failed_step("cannot store the outputs"))
     }
 
-    async fn transfer<T>(&self, work: impl Future<Output = T>) -> T {
-        transfer(self.setup.blobs.as_ref(), self.context, Box::pin(work)).await
+    pub(super) async fn transfer<T>(&self, work: impl Future<Output = T>) -> T {
+        transfer(self.workspace.blobs.as_ref(), self.context, Box::pin(work)).await
     }
 
     /// Returns the layout of the outputs, for an attempt that stores its files under `prefix`.
     pub(super) fn layout(&self, prefix: &'a str) -> Layout<'a> {
-        let (stage, warning) = (self.lease.stage.as_deref(), &self.setup.flattened);
+        let (stage, warning) = (self.lease.stage.as_deref(), &self.workspace.flattened);
         match self.keyed {
             Some(_) => Layout::Tree(prefix, 0),
             None => Layout::Flat(stage.map(|stage| (&stage.name, warning))),
@@ -264,8 +169,8 @@ impl<'a> Attempt<'a> {
     }
 
     /// Fetches the files of the attempt. Returns the prefix for the files that it stores, and the variables of edition 2.
-    async fn prepare(&self, dir: &AttemptDir) -> Result<(String, Variables), Failure> {
-        let blobs = self.setup.blobs.as_ref();
+    async fn fetch(&self, dir: &AttemptDir) -> Result<(String, Variables), Failure> {
+        let blobs = self.workspace.blobs.as_ref();
         let mut prefix = String::new();
         if let Some(blobs) = blobs {
             let folder = async {
@@ -286,7 +191,7 @@ impl<'a> Attempt<'a> {
         let input = files::fetch_inputs(blobs, self.lease, times, &dir.dir)
             .await
             .map_err(cannot_start("cannot fetch the inputs"))?;
-        let children_from = blobs.filter(|_| self.setup.config.fetch_children);
+        let children_from = blobs.filter(|_| self.workspace.config.fetch_children);
         if let Some(batch) = self.lease.joins {
             manifest::fetch_children(self.queue, batch, dir, children_from)
                 .await
@@ -312,77 +217,52 @@ impl<'a> Attempt<'a> {
             return Ok((prefix, Vec::new()));
         };
         let input = input.map(|path| dir.path().join(path));
-        let env = Box::pin(job.prepare(self.setup, self.lease, input)).await;
+        let env = Box::pin(job.prepare(self.workspace, self.lease, input)).await;
         Ok((
             prefix,
             env.map_err(cannot_start("cannot fetch the declared files"))?,
         ))
     }
 
-    /// Waits for the exit of the command. Meanwhile reports its progress and saves its checkpoints. Returns `None` if the
-    /// command had to be stopped.
-    async fn supervise(
+    pub(super) fn progress_file(&self, dir: &AttemptDir) -> Arc<Mutex<Tail>> {
+        let total = self.workspace.total_frames(&self.lease.payload);
+        Arc::new(Mutex::new(Tail::new(&dir.dir, Parser::with_total(total))))
+    }
+
+    /// Reports the progress and saves the checkpoints, until the future is dropped.
+    pub(super) async fn watch(
         &self,
-        process: &mut Process,
-        dir: &AttemptDir,
+        tail: &Arc<Mutex<Tail>>,
         checkpoints: &mut Checkpoints,
-    ) -> io::Result<Option<Exit>> {
-        let total = self.setup.total_frames(&self.lease.payload);
-        let tail = Tail::new(&dir.dir, Parser::with_total(total));
-        let tail = Arc::new(Mutex::new(tail));
-        let deadline = || self.context.run_until();
-        // A command that has just started has written nothing, and a short one ends before the first tick.
-        let every = |period| tokio::time::interval_at(Instant::now() + period, period);
-        let (mut poll, mut save) = (every(PROGRESS_EVERY), every(CHECKPOINT_EVERY));
-        loop {
-            tokio::select! {
-                exit = process.wait(deadline) => {
-                    self.report_progress(&tail).await;
-                    return exit.map(Some);
-                }
-                () = self.context.cancelled() => {
-                    let grace = match self.context.stop_reason() {
-                        Some(StopReason::Shutdown) => ShutdownTimes::new(&self.setup.config).grace,
-                        _ => self.setup.config.grace,
-                    };
-                    return process.stop(grace, deadline).await.map(|_| None);
-                }
-                _ = poll.tick() => tokio::select! {
-                    () = self.report_progress(&tail) => {}
-                    // The next iteration handles the exit, because `wait` returns it again.
-                    _ = process.wait(deadline) => {}
-                    () = self.context.cancelled() => {}
-                },
-                _ = save.tick() => {
-                    let mut saving = pin!(self.save_checkpoint(checkpoints, false));
-                    // A slow blob store must not hide the progress of the command from the stall timer.
-                    let reporting = async {
-                        loop {
-                            tokio::time::sleep(PROGRESS_EVERY).await;
-                            self.report_progress(&tail).await;
-                        }
-                    };
-                    tokio::select! {
-                        () = &mut saving => {}
-                        () = reporting => {}
-                        // The next iteration handles the exit, because `wait` returns it again.
-                        _ = process.wait(deadline) => self.transfer(saving).await,
-                        () = self.context.cancelled() => {}
-                    }
-                }
+    ) -> Infallible {
+        let saving = async {
+            loop {
+                tokio::time::sleep(CHECKPOINT_EVERY).await;
+                self.save_checkpoint(checkpoints, false).await;
             }
+        };
+        tokio::select! {
+            never = self.follow_progress(tail) => never,
+            never = saving => never,
         }
     }
 
-    async fn report_progress(&self, tail: &Arc<Mutex<Tail>>) {
+    pub(super) async fn follow_progress(&self, tail: &Arc<Mutex<Tail>>) -> Infallible {
+        loop {
+            tokio::time::sleep(PROGRESS_EVERY).await;
+            self.report_progress(tail).await;
+        }
+    }
+
+    pub(super) async fn report_progress(&self, tail: &Arc<Mutex<Tail>>) {
         // The emitter reads no inotify events while it waits for room in the next queue. This call keeps the kernel's buffer from
         // overflowing meanwhile.
-        self.setup.renames.poll();
+        self.workspace.renames.poll();
         let tail = Arc::clone(tail);
         let read = move || lock(&tail).poll();
         match blocking(read).await {
             Ok(Some(progress)) => {
-                let progress = self.setup.mask.progress(progress);
+                let progress = self.workspace.mask.progress(progress);
                 self.entry.progress(&progress);
                 self.context.report(progress);
             }
@@ -391,14 +271,22 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Saves the checkpoint of an attempt that has ended without success.
+    pub(super) async fn save_last_checkpoint(&self, checkpoints: &mut Checkpoints) {
+        self.transfer(self.save_checkpoint(checkpoints, true)).await;
+    }
+
     /// Saves the checkpoint if it changed. A failure is only logged, because a missing checkpoint causes repeated work but no
     /// wrong result.
-    async fn save_checkpoint(&self, checkpoints: &mut Checkpoints, last: bool) {
+    pub(super) async fn save_checkpoint(&self, checkpoints: &mut Checkpoints, last: bool) {
         // The queue accepts no checkpoint under an expired lease.
         if !self.context.is_valid() {
             return;
         }
-        let saved = match checkpoints.changed(self.setup.blobs.as_ref(), last).await {
+        let saved = match checkpoints
+            .changed(self.workspace.blobs.as_ref(), last)
+            .await
+        {
             Ok(None) => return,
             Ok(Some(data)) => self
                 .send_checkpoint(data)
@@ -419,40 +307,5 @@ impl<'a> Attempt<'a> {
             .checkpoint(data)
             .await
             .map_err(|error| error.to_string())
-    }
-}
-
-/// Whether a signal that also ends a worker has ended the command. A shell exits with 128 plus the signal of its child.
-fn is_by_end_signal(exit: Exit) -> bool {
-    let signals = [Signal::TERM, Signal::INT, Signal::HUP].map(Signal::as_raw);
-    let is_cause = |signal| exit == Exit::Signal(signal) || exit == Exit::Code(128 + signal);
-    signals.into_iter().any(is_cause)
-}
-
-/// Returns the outcome of a command that did not succeed. A `fault` replaces the meaning of its exit code.
-fn failed(exit: Exit, fault: Option<Failure>, process: &Process) -> Failure {
-    let error = match exit {
-        Exit::Code(EXIT_RETRY) => "the command requested a later attempt (exit code 75)".to_owned(),
-        Exit::Code(EXIT_DEAD) => quorate_core::legacy::NO_ATTEMPT_CAN_SUCCEED.to_owned(),
-        Exit::Code(code) => format!("the command exited with code {code}"),
-        Exit::Signal(signal) => format!("the command was killed by signal {signal}"),
-    };
-    let (exit_code, signal) = match exit {
-        Exit::Code(code) => (Some(code), None),
-        Exit::Signal(signal) => (None, Some(signal)),
-    };
-    let own = Failure {
-        retry: exit != Exit::Code(EXIT_DEAD),
-        uncounted: exit == Exit::Code(EXIT_RETRY),
-        ..Failure::new(cause::with_cause(
-            error,
-            cause::of_stderr(&process.stderr()),
-        ))
-    };
-    Failure {
-        exit_code,
-        signal,
-        log_tail: process.log_tail().into(),
-        ..fault.unwrap_or(own)
     }
 }

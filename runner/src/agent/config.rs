@@ -16,9 +16,20 @@ use tokio::sync::watch;
 pub enum JobExecutor {
     /// Runs this argument vector.
     Command(Vec<OsString>),
-    /// Posts the payload to this endpoint: `http://localhost:PORT/PATH`. 2xx completes the job with the body as the
+    /// Posts the payload to this endpoint: an `http` or `https` URL. 2xx completes the job with the body as the
     /// result, 429 and 503 return it to the queue, other 4xx make it dead, and everything else is a failed attempt.
     Http(String),
+}
+
+/// How the agent calls endpoints.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EndpointOptions {
+    /// The file with a bearer token for each request. A change takes effect with the next request.
+    pub token_file: Option<PathBuf>,
+    /// Whether the application shares [`Config::work_dir`], so that each attempt has the directory of a command.
+    pub has_files: bool,
+    /// Whether the agent keeps its pace if the endpoint refuses job after job, with statuses such as 401 and 404.
+    pub no_backoff: bool,
 }
 
 /// How the agent uses the standard output of a command. By default, it is combined with standard error in the log of the attempt.
@@ -40,6 +51,8 @@ pub struct Config {
     pub worker: String,
     /// How jobs are run.
     pub task: JobExecutor,
+    /// The options for [`JobExecutor::Http`].
+    pub endpoint: EndpointOptions,
     /// Maximum number of concurrent jobs.
     pub slots: usize,
     /// The resources of the worker.
@@ -88,6 +101,7 @@ impl Config {
             queue: queue.into(),
             worker: quorate_work_queue::internal::default_name(),
             task,
+            endpoint: EndpointOptions::default(),
             slots: 1,
             provides: quorate_work_queue::Resources::new(),
             lease: None,

@@ -153,7 +153,7 @@ impl<'a> Emitter<'a> {
             return Ok(None);
         };
         dir.dir.create_dir(ITEMS).map_err(io_failure(ITEMS))?;
-        let renamed = attempt.setup.renames.watch(&dir.path().join(ITEMS));
+        let renamed = attempt.workspace.renames.watch(&dir.path().join(ITEMS));
         Ok(Some(Self {
             outbox: Outbox::new(
                 attempt.context,
@@ -162,7 +162,11 @@ impl<'a> Emitter<'a> {
             ),
             layout: attempt.layout(prefix),
             dir: dir.dir.clone(),
-            blobs: attempt.setup.blobs.as_ref().map(Blobs::with_long_retries),
+            blobs: attempt
+                .workspace
+                .blobs
+                .as_ref()
+                .map(Blobs::with_long_retries),
             prefix,
             renamed: renamed.map_err(io_failure("inotify"))?,
             names: BTreeSet::new(),

@@ -21,7 +21,9 @@ pub enum StartError {
     #[error("no command was given; put it after --")]
     EmptyCommand,
     /// The endpoint cannot be used.
-    #[error("the endpoint {url:?} cannot be used: {why}; use http://localhost:PORT/PATH")]
+    #[error(
+        "the endpoint {url:?} cannot be used: {why}; use a URL such as http://localhost:8080/jobs"
+    )]
     Endpoint {
         /// The endpoint as configured.
         url: String,

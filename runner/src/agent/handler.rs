@@ -6,8 +6,9 @@ use super::display::{Entry, ProgressDisplay};
 use super::files::name_blob_setting;
 use super::http::Endpoint;
 use super::image::{Place, engine_failure};
-use super::scripts::{ScriptHashes, Scripts};
+use super::scripts::{Script, ScriptHashes, Scripts};
 use super::setup::Setup;
+use super::workspace::Workspace;
 use super::{Config, JobExecutor, StartError, checkpoint, stage};
 use async_trait::async_trait;
 use quorate_core::error::Error;
@@ -28,7 +29,8 @@ pub(super) struct JobHandler {
 
 enum Runner {
     Command(Box<Setup>),
-    Http(Box<Endpoint>),
+    /// With a workspace, the endpoint has the files of its jobs.
+    Http(Arc<Endpoint>, Option<Box<Workspace>>),
 }
 
 impl JobHandler {
@@ -42,14 +44,19 @@ impl JobHandler {
     ) -> Result<Self, StartError> {
         let place = Arc::new(place);
         let runner = match &config.task {
-            JobExecutor::Http(url) => Runner::Http(Box::new(Endpoint::new(url)?)),
+            JobExecutor::Http(url) => {
+                let endpoint = Arc::new(Endpoint::new(url, config)?);
+                let workspace = config.endpoint.has_files.then(|| Workspace::new(config));
+                Runner::Http(endpoint, workspace.transpose()?.map(Box::new))
+            }
             JobExecutor::Command(argv) => {
                 Runner::Command(Box::new(Setup::new(config, argv, dir, Arc::clone(&place))?))
             }
         };
         let blobs = match &runner {
-            Runner::Command(setup) => setup.blobs.clone(),
-            Runner::Http(_) => config.open_blobs()?,
+            Runner::Command(setup) => setup.workspace.blobs.clone(),
+            Runner::Http(_, Some(workspace)) => workspace.blobs.clone(),
+            Runner::Http(_, None) => config.open_blobs()?,
         };
         if let Some(blobs) = &blobs {
             match shutdown.run_until_cancelled(blobs.check()).await {
@@ -142,33 +149,56 @@ impl JobHandler {
         entry: &Entry<'_>,
         context: &Context,
     ) -> Result<Settlement, Failure> {
+        let attempt = |workspace, scripts| Attempt {
+            workspace,
+            queue: &self.queue,
+            entry,
+            lease,
+            context,
+            scripts,
+            keyed,
+        };
         match &self.runner {
             Runner::Command(setup) => {
-                let scripts = match keyed {
-                    Some(job) => job.scripts_to_place().await,
-                    None if setup.place.has_image() => {
-                        self.cache.hashes.scripts.to_place(true).await
-                    }
-                    None if lease.stage.is_some() => {
-                        self.cache.hashes.scripts.to_place(false).await
-                    }
-                    None => Vec::new(),
-                };
-                let attempt = Attempt {
-                    setup,
-                    queue: &self.queue,
-                    entry,
-                    lease,
-                    context,
-                    scripts: &scripts,
-                    keyed,
-                };
-                Box::pin(attempt.run()).await
+                let scripts = self.scripts_to_place(setup, lease, keyed).await;
+                let attempt = attempt(&setup.workspace, &scripts);
+                let dir = attempt.create_dir()?;
+                let result = Box::pin(attempt.run_command(setup, &dir)).await;
+                attempt.end(dir, result).await
             }
-            Runner::Http(endpoint) => {
+            Runner::Http(endpoint, Some(workspace)) => {
+                let attempt = attempt(workspace, &[]);
+                let dir = attempt.create_dir()?;
+                let result = Box::pin(endpoint.run_in(&attempt, &dir)).await;
+                attempt.end(dir, result).await
+            }
+            Runner::Http(endpoint, None) => {
                 let recorder = keyed.and_then(|job| job.recorder.as_ref());
-                endpoint.call(&self.queue, lease, context, recorder).await
+                Box::pin(endpoint.run(&self.queue, lease, context, recorder)).await
             }
+        }
+    }
+
+    async fn scripts_to_place(
+        &self,
+        setup: &Setup,
+        lease: &Lease,
+        keyed: Option<&KeyedJob>,
+    ) -> Vec<Script> {
+        let scripts = &self.cache.hashes.scripts;
+        match keyed {
+            Some(job) => job.scripts_to_place().await,
+            None if setup.place.has_image() => scripts.to_place(true).await,
+            None if lease.stage.is_some() => scripts.to_place(false).await,
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the endpoint that runs the jobs, if a command does not.
+    pub(super) fn endpoint(&self) -> Option<Arc<Endpoint>> {
+        match &self.runner {
+            Runner::Command(_) => None,
+            Runner::Http(endpoint, _) => Some(Arc::clone(endpoint)),
         }
     }
 }
@@ -176,10 +206,10 @@ impl JobHandler {
 #[async_trait]
 impl Handler for JobHandler {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        // A command finds the large `result.json` of an earlier command among its input files. An endpoint receives no files.
+        // A command finds the large `result.json` of an earlier command among its input files. An endpoint receives it as the body.
         let is_payload = match self.runner {
             Runner::Command(_) => is_value,
-            Runner::Http(_) => is_value_or_command_result,
+            Runner::Http(..) => is_value_or_command_result,
         };
         let loaded = self.queue.load_payload(&mut lease, is_payload).await;
         let entry = self.display.begin(context.slot(), &lease);

@@ -32,13 +32,13 @@ const DOWNLOADS_MAX: usize = 8;
 const BODY_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Serialize)]
-struct ChildLine<'a> {
+struct ChildLine {
     index: u32,
     job_id: JobId,
     state: State,
     attempts: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    result: Option<&'a RawValue>,
+    result: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     result_base64: Option<String>,
     outputs: Vec<ListedFile>,
@@ -48,7 +48,7 @@ struct ChildLine<'a> {
 struct ItemLine<'a> {
     index: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<&'a RawValue>,
+    payload: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload_base64: Option<String>,
     inputs: Vec<ListedFile>,
@@ -159,7 +159,7 @@ pub(super) async fn fetch_items(
     flushed.map_err(io_failure(MANIFEST))
 }
 
-/// Returns the manifest of such a job for an endpoint. It also contains the large payloads, because an endpoint receives no files.
+/// Returns the manifest of such a job for an endpoint. It also contains the large payloads, because an endpoint may receive no files.
 pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure> {
     let too_large = || {
         Failure::dead(format!(
@@ -238,11 +238,15 @@ async fn list_files(
     Ok(listed.collect())
 }
 
-/// Returns a value as JSON if that fits on one line, and otherwise in base64.
-fn json_or_base64(value: &[u8], is_json: bool) -> (Option<&RawValue>, Option<String>) {
-    match serde_json::from_slice::<&RawValue>(value) {
+/// Returns a value as JSON if it is JSON, and in base64 unless it is marked as JSON and fits on one line.
+fn json_or_base64(value: &[u8], is_json: bool) -> (Option<Box<RawValue>>, Option<String>) {
+    match serde_json::from_slice::<Box<RawValue>>(value) {
         Ok(json) if is_json && !json.get().contains('\n') => (Some(json), None),
-        _ => (None, Some(STANDARD.encode(value))),
+        Ok(_) => {
+            let json = serde_json::from_slice(&files::minified(value)).ok();
+            (json, Some(STANDARD.encode(value)))
+        }
+        Err(_) => (None, Some(STANDARD.encode(value))),
     }
 }
 

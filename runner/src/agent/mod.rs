@@ -1,4 +1,4 @@
-//! The worker agent. It runs a command, or calls an endpoint of this host, for each job, so that any program can be a
+//! The worker agent. It runs a command, or calls an HTTP endpoint, for each job, so that any program can be a
 //! worker. `quorate work QUEUE -- COMMAND…` starts it.
 //!
 //! # The contract with the command
@@ -43,6 +43,7 @@ mod cache;
 mod capture;
 mod cause;
 mod checkpoint;
+mod command;
 mod config;
 mod declared;
 mod display;
@@ -69,12 +70,13 @@ mod stage;
 mod streams;
 mod user;
 mod workdir;
+mod workspace;
 
 pub(crate) use cache::absent::AbsentFiles;
 pub use cache::changes::KnownRecipes;
 pub use cause::visible_lines;
 pub use checkpoint::restore_checkpoint;
-pub use config::{Config, JobExecutor, StdoutUse};
+pub use config::{Config, EndpointOptions, JobExecutor, StdoutUse};
 pub use display::DisplayMode;
 pub use error::StartError;
 pub use files::{is_flattened, output_names, output_paths};
@@ -99,7 +101,8 @@ pub use user::User;
 use config::{STOP_MARGIN, ShutdownTimes};
 use display::ProgressDisplay;
 use handler::JobHandler;
-use quorate_work_queue::{Bytes, Handler, Item, Queue, Worker, WorkerReport};
+use http::Throttled;
+use quorate_work_queue::{Bytes, Item, Queue, Worker, WorkerReport};
 use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -126,14 +129,31 @@ pub async fn run_in(
     let display = Arc::new(ProgressDisplay::new(config.display));
     let handler =
         JobHandler::new(queue, &config, (Path::new(""), place), display, &shutdown).await?;
-    serve(&handler.queue.clone(), config, Arc::new(handler), shutdown).await
+    let queue = handler.queue.clone();
+    let endpoints: Vec<_> = handler.endpoint().into_iter().collect();
+    let handler = Throttled {
+        handler: Arc::new(handler),
+        endpoints: endpoints.clone(),
+    };
+    let worker = |status| {
+        serve(
+            &queue,
+            Config {
+                status,
+                ..config.clone()
+            },
+            handler,
+            shutdown,
+        )
+    };
+    Box::pin(http::monitor(&endpoints, config.status.clone(), worker)).await
 }
 
 /// Passes the jobs of the configured queue to a handler.
 async fn serve(
     queue: &Queue,
     config: Config,
-    handler: Arc<dyn Handler>,
+    handler: Throttled,
     shutdown: CancellationToken,
 ) -> Result<WorkerReport, StartError> {
     let drain = ShutdownTimes::new(&config).drain;
@@ -151,7 +171,7 @@ async fn serve(
         worker = worker.lease(lease);
     }
     tokio::select! {
-        report = worker.run_handler(handler) => Ok(report?),
+        report = worker.run_handler(Arc::new(handler)) => Ok(report?),
         never = quarantine::log_changes(queue, &config.queue, &config.worker) => match never {},
     }
 }

@@ -2,6 +2,7 @@
 //! definition that the cluster stores.
 
 use super::display::ProgressDisplay;
+use super::http::{Endpoint, Throttled, monitor};
 use super::image::Containers;
 use super::scripts::Scripts;
 use super::{Config, Images, JobExecutor, JobHandler, StartError, serve};
@@ -81,10 +82,13 @@ pub async fn run_stages_in(
         );
         let handler = handler.await.map_err(within)?;
         if let Some(name) = &stage.queue {
-            let (_, slots) = queues
-                .entry(name)
-                .or_insert((handler.queue.clone(), config.slots));
-            *slots = slots_max.min(*slots);
+            let served = queues.entry(name).or_insert_with(|| ServedQueue {
+                queue: handler.queue.clone(),
+                slots: config.slots,
+                endpoints: Vec::new(),
+            });
+            served.slots = slots_max.min(served.slots);
+            served.endpoints.extend(handler.endpoint());
         }
         let handler = VersionCheck {
             handler,
@@ -125,18 +129,46 @@ pub async fn run_stages_in(
         // The pipeline is not stored yet, or the cluster is down. The first job of each stage causes the comparison.
         _ => {}
     }
-    let dispatcher = Arc::new(dispatcher);
-    let workers = queues.into_iter().map(|(name, (queue, slots))| {
-        let config = Config {
-            queue: name.to_string(),
-            slots,
-            ..config.clone()
-        };
-        let (dispatcher, shutdown) = (Arc::clone(&dispatcher), shutdown.clone());
-        async move { serve(&queue, config, dispatcher, shutdown).await }
+    Box::pin(serve_all(&queues, Arc::new(dispatcher), &config, &shutdown)).await
+}
+
+/// A queue of the stages that an agent runs.
+struct ServedQueue {
+    /// The cluster, with the blob store of the agent.
+    queue: Queue,
+    slots: usize,
+    endpoints: Vec<Arc<Endpoint>>,
+}
+
+/// Runs a worker for each queue.
+async fn serve_all(
+    queues: &BTreeMap<&Name, ServedQueue>,
+    dispatcher: Arc<dyn Handler>,
+    config: &Config,
+    shutdown: &CancellationToken,
+) -> Result<WorkerReport, StartError> {
+    let endpoints: Vec<_> = queues
+        .values()
+        .flat_map(|served| served.endpoints.clone())
+        .collect();
+    let reports = monitor(&endpoints, config.status.clone(), |status| {
+        let mut workers = Vec::new();
+        for (name, served) in queues {
+            let config = Config {
+                queue: name.to_string(),
+                slots: served.slots,
+                status: status.clone(),
+                ..config.clone()
+            };
+            let handler = Throttled {
+                handler: Arc::clone(&dispatcher),
+                endpoints: served.endpoints.clone(),
+            };
+            workers.push(serve(&served.queue, config, handler, shutdown.clone()));
+        }
+        futures::future::try_join_all(workers)
     });
-    let reports = futures::future::try_join_all(workers).await?;
-    Ok(reports.into_iter().sum())
+    Ok(reports.await?.into_iter().sum())
 }
 
 /// Returns the versions of a pipeline that have unfinished runs, as far as they can be read.

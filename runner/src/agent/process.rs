@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The variables that edition 2 of pipelines adds for a job.
+/// The names and values of the variables of a job.
 pub(super) type Variables = Vec<(String, OsString)>;
 
 /// A running command. All its processes are killed on drop.
@@ -39,12 +39,9 @@ impl Process {
         deadline: MonoInstant,
     ) -> io::Result<Self> {
         let (output, [stdout, stderr]) = Capture::start(setup, lease)?;
-        let mut of_job = Vec::from_iter(
-            dir.env(lease)
-                .into_iter()
-                .map(|(name, it)| (name.into(), it)),
-        );
-        of_job.extend(env.into_iter().map(|(name, it)| (name.into(), it)));
+        let of_job = dir.env(lease).into_iter().chain(env);
+        let of_job: Vec<(OsString, OsString)> =
+            of_job.map(|(name, value)| (name.into(), value)).collect();
         let (started, gpus) = if let Some(containers) = setup.place.containers() {
             let (mut command, container, gpus) =
                 containers.command(setup, dir.path(), (image, &setup.argv), of_job, deadline);
@@ -55,7 +52,12 @@ impl Process {
             let launch = Launch {
                 argv: setup.argv.clone(),
                 dir: dir.path().into(),
-                env: [setup.env.clone(), setup.config.secrets.variables(), of_job].concat(),
+                env: [
+                    setup.env.clone(),
+                    setup.workspace.config.secrets.variables(),
+                    of_job,
+                ]
+                .concat(),
             };
             let files = [stdout, stderr];
             (setup.supervisors.start(launch, deadline, files).await, None)

@@ -1,37 +1,26 @@
 //! Prepares everything that the attempts of a command share, so that a wrong configuration fails before any job is leased.
 
-use super::declared::DeclaredFiles;
 use super::image::Place;
-use super::secrets::Mask;
-use super::workdir::AgentDir;
+use super::workspace::Workspace;
 use super::{Config, StartError, User};
 use quorate_core::error::{Code, Error};
 use quorate_core::supervisor::pool::Pool;
 use quorate_core::supervisor::{Helper, Isolation, script};
-use quorate_core::system::Renames;
-use quorate_work_queue::Blobs;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 /// State that all attempts of a command share.
 #[derive(Debug)]
 pub(super) struct Setup {
-    pub(super) config: Config,
+    pub(super) workspace: Workspace,
     pub(super) place: Arc<Place>,
     pub(super) argv: Vec<OsString>,
     /// The environment of the command, without its secrets and the variables of the job.
     pub(super) env: Vec<(OsString, OsString)>,
-    pub(super) mask: Mask,
     pub(super) helper: Helper,
     pub(super) supervisors: Arc<Pool>,
-    pub(super) dir: AgentDir,
-    pub(super) blobs: Option<Blobs>,
-    pub(super) renames: Renames,
-    pub(super) declared: DeclaredFiles,
-    /// The warning that edition 1 flattens directories.
-    pub(super) flattened: Once,
 }
 
 impl Setup {
@@ -49,34 +38,18 @@ impl Setup {
             Some(helper) => helper.clone(),
             None => super::helper::find()?,
         };
-        if config.user.is_some() && !User::is_permitted() {
-            return Err(StartError::User);
-        }
         Ok(Self {
             argv: full,
             env: environment(config, &place),
-            mask: config.secrets.mask(),
             place,
             supervisors: Pool::new(helper.clone(), isolation(config)),
             helper,
-            dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
-            blobs: config.open_blobs()?,
-            renames: Renames::default(),
-            declared: DeclaredFiles::default(),
-            flattened: Once::new(),
-            config: config.clone(),
+            workspace: Workspace::new(config)?,
         })
     }
 
     pub(super) fn isolation(&self) -> Isolation {
-        isolation(&self.config)
-    }
-
-    /// Returns the total number of frames from the payload.
-    pub(super) fn total_frames(&self, payload: &[u8]) -> Option<f64> {
-        let pointer = self.config.progress_total.as_deref()?;
-        let payload: serde_json::Value = serde_json::from_slice(payload).ok()?;
-        payload.pointer(pointer)?.as_f64()
+        isolation(&self.workspace.config)
     }
 }
 

@@ -73,8 +73,8 @@ impl ShellRequest<'_> {
         let scripts = Scripts::of_stage(self.stage, self.dir, &self.config.env);
         let places_all = stage::is_edition_2(&lease) || setup.place.has_image();
         let scripts = scripts.to_place(places_all).await;
-        let dir = AttemptDir::create(&setup.dir, &lease, &scripts)
-            .map_err(|error| Error::file(setup.dir.path(), error))?;
+        let dir = AttemptDir::create(&setup.workspace.dir, &lease, &scripts)
+            .map_err(|error| Error::file(setup.workspace.dir.path(), error))?;
         let fetched = Box::pin(self.fetch(&queue, &lease, &dir)).await;
         let input = fetched.map_err(|failure| self.cannot_fetch(&failure))?;
 
@@ -174,7 +174,7 @@ impl ShellRequest<'_> {
         if self.stage.stored_files.is_empty() {
             return Ok(Vec::new());
         }
-        let root = setup.dir.path().join(DECLARED);
+        let root = setup.workspace.dir.path().join(DECLARED);
         for name in self.stage.stored_files.keys() {
             let to = root.join(name);
             std::fs::create_dir_all(to.parent().unwrap_or(&root))
@@ -220,7 +220,7 @@ impl JobShell {
                 command.args(&argv[1..]).env_clear();
                 command.envs(self.setup.env.clone());
                 command
-                    .envs(self.setup.config.secrets.variables())
+                    .envs(self.setup.workspace.config.secrets.variables())
                     .envs(self.env.clone());
                 command
             }

@@ -3,14 +3,15 @@
 //! Each agent has a directory within the configured one and holds a lock on it. Several agents can therefore share the configured
 //! directory. An agent that starts removes the directories that killed agents have left behind.
 
+use super::process::Variables;
 use super::scripts::{Script, normalized};
 use super::{StartError, User};
+use quorate_work_queue::Schedule;
 use quorate_work_queue::internal::Dir;
 use quorate_work_queue::machine::{Lease, Stage, StageKind};
 use rustix::fs::{FileType, FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -214,55 +215,62 @@ impl AttemptDir {
     }
 
     /// Returns the environment variables of the command.
-    pub(crate) fn env(&self, lease: &Lease) -> Vec<(&'static str, OsString)> {
-        let text = |value: &dyn ToString| OsString::from(value.to_string());
-        let path = |name: &str| self.path.join(name).into_os_string();
-        let mut env = vec![
-            ("WORK_ITEM_FILE", path(self.item)),
-            ("WORK_INPUT_DIR", path(INPUT)),
-            ("WORK_OUTPUT_DIR", path(OUTPUT)),
-            ("WORK_CHECKPOINT_DIR", path(CHECKPOINT)),
-            ("WORK_PROGRESS_FILE", path(PROGRESS)),
-            ("WORK_FENCING_TOKEN", text(&lease.id.token())),
-            ("WORK_JOB_ID", text(&lease.job)),
-            ("WORK_ATTEMPT", text(&lease.attempt)),
-            ("WORK_QUEUE", text(&lease.queue)),
-        ];
-        if let Some(traceparent) = &lease.traceparent {
-            env.push(("TRACEPARENT", text(traceparent)));
-        }
-        for (key, name) in quorate_work_queue::Schedule::LABELS
-            .into_iter()
-            .zip(["WORK_SCHEDULE", "WORK_TICK"])
-        {
-            let label = lease.labels.iter().find(|label| *label.0 == *key);
-            env.extend(label.map(|(_, value)| (name, text(value))));
-        }
-        if let Some((batch, index)) = lease.batch {
-            env.push(("WORK_BATCH_ID", text(&batch)));
-            env.push(("WORK_BATCH_INDEX", text(&index)));
-        }
-        if let Some(batch) = lease.joins {
-            env.push(("WORK_BATCH_ID", text(&batch)));
-            env.push(("WORK_MANIFEST_FILE", path(MANIFEST)));
-        }
-        if let Some(stage) = &lease.stage {
-            env.extend([
-                ("WORK_RUN", text(&stage.run)),
-                ("WORK_STAGE", text(&stage.name)),
-            ]);
-            let shard = lease.labels.iter().find(|label| *label.0 == *Stage::SHARD);
-            env.extend(shard.map(|(_, shard)| ("WORK_SHARD", text(shard))));
-            for (applies, name, file) in [
-                (stage.kind.emits(), "WORK_EMIT_FILE", EMIT),
-                (stage.kind == StageKind::Splitter, "WORK_ROUTE_FILE", ROUTE),
-                (stage.kind.combines(), "WORK_MANIFEST_FILE", MANIFEST),
-            ] {
-                env.extend(applies.then(|| (name, path(file))));
-            }
+    pub(crate) fn env(&self, lease: &Lease) -> Variables {
+        let kind = lease.stage.as_ref().map(|stage| stage.kind);
+        let has_manifest = lease.joins.is_some() || kind.is_some_and(StageKind::combines);
+        let mut env = job_variables(lease);
+        for (applies, name, file) in [
+            (true, "WORK_ITEM_FILE", self.item),
+            (true, "WORK_INPUT_DIR", INPUT),
+            (true, "WORK_OUTPUT_DIR", OUTPUT),
+            (true, "WORK_CHECKPOINT_DIR", CHECKPOINT),
+            (true, "WORK_PROGRESS_FILE", PROGRESS),
+            (has_manifest, "WORK_MANIFEST_FILE", MANIFEST),
+            (kind.is_some_and(StageKind::emits), "WORK_EMIT_FILE", EMIT),
+            (kind == Some(StageKind::Splitter), "WORK_ROUTE_FILE", ROUTE),
+        ] {
+            env.extend(applies.then(|| (name.to_owned(), self.path.join(file).into())));
         }
         env
     }
+}
+
+/// Returns the variables that describe a job, without the paths of its directory. A later value replaces an earlier one.
+pub(super) fn job_variables(lease: &Lease) -> Variables {
+    let mut env = Variables::new();
+    let mut set =
+        |name: &str, value: &dyn ToString| env.push((name.to_owned(), value.to_string().into()));
+    let label = |key: &str| lease.labels.iter().find(|label| *label.0 == *key);
+    set("WORK_FENCING_TOKEN", &lease.id.token());
+    set("WORK_JOB_ID", &lease.job);
+    set("WORK_ATTEMPT", &lease.attempt);
+    set("WORK_QUEUE", &lease.queue);
+    if let Some(traceparent) = &lease.traceparent {
+        set("TRACEPARENT", traceparent);
+    }
+    for (key, name) in Schedule::LABELS
+        .into_iter()
+        .zip(["WORK_SCHEDULE", "WORK_TICK"])
+    {
+        if let Some((_, value)) = label(key) {
+            set(name, value);
+        }
+    }
+    if let Some((batch, index)) = lease.batch {
+        set("WORK_BATCH_ID", &batch);
+        set("WORK_BATCH_INDEX", &index);
+    }
+    if let Some(batch) = lease.joins {
+        set("WORK_BATCH_ID", &batch);
+    }
+    if let Some(stage) = &lease.stage {
+        set("WORK_RUN", &stage.run);
+        set("WORK_STAGE", &stage.name);
+        if let Some((_, shard)) = label(Stage::SHARD) {
+            set("WORK_SHARD", shard);
+        }
+    }
+    env
 }
 
 impl Drop for AttemptDir {

@@ -145,6 +145,13 @@ impl RunRequest {
     fn env(&self) -> &Env {
         self.workers.as_ref().map_or(&[], LocalWorkers::env)
     }
+
+    /// Whether the local workers give files to an endpoint.
+    fn has_http_files(&self) -> bool {
+        self.workers
+            .as_ref()
+            .is_some_and(LocalWorkers::has_http_files)
+    }
 }
 
 impl ValidatedRun {
@@ -346,11 +353,14 @@ impl ValidatedRun {
         }
     }
 
-    /// Returns what the key of a run covers of its local workers: their variables, and their images in the same form.
+    /// Returns what the key of a run covers of its local workers: their variables, and their images and options in the same form.
     fn keyed_env(&self) -> Vec<(OsString, OsString)> {
         let mut env = self.request.env().to_vec();
         for (name, digest) in &self.images {
             env.push((format!("image={name}").into(), digest.into()));
+        }
+        if self.request.has_http_files() {
+            env.push(("option=http-files".into(), OsString::new()));
         }
         env
     }

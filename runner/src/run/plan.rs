@@ -136,6 +136,7 @@ impl Planner<'_> {
             spec: self.spec,
             dir: &request.definition.dir,
             env: is_local.then_some(request.env()),
+            has_http_files: request.has_http_files(),
             images: is_local.then_some(&validated.images),
             params: &request.params,
             from: request.resume.from.as_ref(),

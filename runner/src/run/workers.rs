@@ -1,6 +1,6 @@
 //! The workers of a local run, which execute all stages of a pipeline in this process.
 
-use crate::agent::{self, Images, JobExecutor, Secrets};
+use crate::agent::{self, EndpointOptions, Images, JobExecutor, Secrets};
 use crate::choice::key::Env;
 use crate::definition::Definition;
 use crate::error::{Error, Result};
@@ -22,6 +22,7 @@ pub struct WorkerOptions {
     pub secrets: Secrets,
     /// The program of the container engine.
     pub engine: Option<OsString>,
+    pub endpoint: EndpointOptions,
 }
 
 /// The workers for all stages of a pipeline.
@@ -64,6 +65,7 @@ impl LocalWorkers {
         config.slots = options.slots.unwrap_or(config.slots);
         config.provides = options.provides;
         config.env = options.env;
+        config.endpoint = options.endpoint;
         options.secrets.check().map_err(Error::config)?;
         config.set_secrets(options.secrets);
         let mut images = Images::with_program(options.engine);
@@ -88,6 +90,10 @@ impl LocalWorkers {
 
     pub(super) fn env(&self) -> &Env {
         &self.config.env
+    }
+
+    pub(super) fn has_http_files(&self) -> bool {
+        self.config.endpoint.has_files && self.spec.stages.iter().any(|stage| stage.http.is_some())
     }
 
     /// Returns the digest of each image. One that this host lacks is pulled, or else left out.

@@ -32,8 +32,16 @@ async fn a_bad_configuration_stops_the_start_with_a_reason() {
     )
     .await;
     check(
-        |c| c.task = JobExecutor::Http("http://example.com/".into()),
-        "not on this host",
+        |c| c.task = JobExecutor::Http("localhost:8080".into()),
+        "http:// or https://",
+    )
+    .await;
+    check(
+        |c| {
+            c.task = JobExecutor::Http("http://localhost/".into());
+            c.endpoint.token_file = Some("/proc/no-token".into());
+        },
+        "/proc/no-token",
     )
     .await;
     check(

@@ -83,6 +83,7 @@ impl Project {
             dir,
             // With variables, this is a forecast for workers on other hosts.
             env: config.env.is_empty().then_some(&config.env[..]),
+            has_http_files: config.endpoint.has_files,
             images: None,
             params: &new.params,
             from: new.from.as_ref(),

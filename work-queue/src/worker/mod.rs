@@ -51,6 +51,12 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Called when the queue has recorded the outcome of a lease. It runs in the engine and must not block.
     fn recorded(&self, _: LeaseId) {}
+
+    /// Returns how many of the worker's `slots` may run jobs now. The engine asks at least twice a second, and this must not block.
+    /// A lower number stops no job.
+    fn usable_slots(&self, slots: usize) -> usize {
+        slots
+    }
 }
 
 /// The number of jobs of a worker by outcome.

@@ -7,7 +7,7 @@ use crate::agent::files::InputTimes;
 use crate::agent::image::Image;
 use crate::agent::process::Variables;
 use crate::agent::scripts::{Script, Snapshot};
-use crate::agent::setup::Setup;
+use crate::agent::workspace::Workspace;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{
     Blob, CacheAction, CacheKey, CacheNote, Failure, Item, Lease, Stage,
@@ -46,15 +46,15 @@ impl KeyedJob {
     /// Fetches the declared files if necessary, and returns the variables of edition 2. `input` is the only file of the job.
     pub(in crate::agent) async fn prepare(
         &self,
-        setup: &Setup,
+        workspace: &Workspace,
         lease: &Lease,
         input: Option<PathBuf>,
     ) -> Result<Variables, Failure> {
         let mut env: Variables = Vec::new();
         if !self.stage.files.is_empty() {
-            let files = setup
+            let files = workspace
                 .declared
-                .get(&self.stage.files, &setup.dir, setup.blobs.as_ref())
+                .get(&self.stage.files, &workspace.dir, workspace.blobs.as_ref())
                 .await?;
             let files = self.files.get_or_init(|| files);
             env.push((declared::VARIABLE.into(), files.path.clone().into()));

@@ -98,7 +98,14 @@ impl Recipe {
             parts[Part::Params as usize].pair(Bug::Params, name.as_bytes(), value.as_bytes());
         }
         match &config.task {
-            JobExecutor::Http(url) => parts[Part::Command as usize].push(Bug::Command, url),
+            JobExecutor::Http(url) => {
+                parts[Part::Command as usize].push(Bug::Command, url);
+                // Without files, the key is that of version 0.1.2.
+                if config.endpoint.has_files {
+                    let options = [true, config.fetch_children && stage.kind.combines()];
+                    parts[Part::Options as usize].push(Bug::Options, options.map(u8::from));
+                }
+            }
             JobExecutor::Command(argv) => {
                 for word in argv {
                     parts[Part::Command as usize].push(Bug::Command, word.as_encoded_bytes());

@@ -56,7 +56,7 @@ pub(super) struct Capture {
 impl Capture {
     /// Starts to read. Also returns the standard output and the standard error for the command.
     pub(super) fn start(setup: &Setup, lease: &Lease) -> io::Result<(Self, [OwnedFd; 2])> {
-        let config = &setup.config;
+        let config = &setup.workspace.config;
         let has_reader = config.output.is_some() || config.stdout == Some(StdoutUse::Log);
         let mut capture = Self {
             log: Log::new(LOG_BYTES_MAX),
@@ -113,7 +113,7 @@ impl Capture {
     /// Returns the standard output for [`StdoutUse::Log`].
     fn pass_on(&mut self, setup: &Setup, lease: &Lease) -> io::Result<OwnedFd> {
         let copy = self.copy(setup, lease, "stdout");
-        if copy.is_none() && !self.has_backlog && setup.mask.is_empty() {
+        if copy.is_none() && !self.has_backlog && setup.workspace.mask.is_empty() {
             return io::stdout().as_fd().try_clone_to_owned();
         }
         let (stdout, stream) = self.log_pipe(setup)?;
@@ -132,7 +132,7 @@ impl Capture {
         self.result = Some(result.clone());
         if setup.place.containers().is_some() {
             // With a pipe, a pause of the worker itself would make Docker cut the result.
-            let file = tempfile::tempfile_in(setup.dir.path())?;
+            let file = tempfile::tempfile_in(setup.workspace.dir.path())?;
             let stdout = file.try_clone()?;
             self.result_file = Some(Arc::new(file));
             return Ok(stdout.into());
@@ -150,14 +150,14 @@ impl Capture {
             self.spawn(reading);
             stream = buffered;
         }
-        if !setup.mask.is_empty() {
-            stream = Box::new(Masked::new(stream, setup.mask.clone()));
+        if !setup.workspace.mask.is_empty() {
+            stream = Box::new(Masked::new(stream, setup.workspace.mask.clone()));
         }
         Ok((input, stream))
     }
 
     fn copy(&self, setup: &Setup, lease: &Lease, stream: &'static str) -> Option<OutputCopy> {
-        let observer = setup.config.output.as_deref()?;
+        let observer = setup.workspace.config.output.as_deref()?;
         Some(OutputCopy::new(observer, lease, stream, self.end()))
     }
 

@@ -74,6 +74,7 @@ impl<'a> StageLookup<'a> {
         };
         let mut config = Config::new("", task);
         config.env = forecast.env.unwrap_or_default().to_vec();
+        config.endpoint.has_files = forecast.has_http_files;
         let hashes = ScriptHashes::new(Scripts::of_stage(stage, forecast.dir, &config.env));
         let mut unknown: Vec<Part> = Vec::new();
         if forecast.env.is_none() {

@@ -39,6 +39,8 @@ pub struct Forecast<'a> {
     /// The [variables](super::Config::env) of the workers, if they run on this host. Otherwise, their variables, options and
     /// programs count as unchanged, and so do the scripts of a stage if this host has none of them.
     pub env: Option<&'a [(OsString, OsString)]>,
+    /// Whether those workers give files to their endpoints.
+    pub has_http_files: bool,
     /// The digests of the images, if the workers run on this host.
     pub images: Option<&'a BTreeMap<String, String>>,
     /// The parameters that the run overrides.

@@ -114,14 +114,14 @@ impl Containers {
 
     /// Fetches the image, and fails if no container could start.
     pub(in crate::agent) async fn prepare(&self, setup: &Setup) -> Result<(), Error> {
-        let dir = setup.dir.path();
+        let dir = setup.workspace.dir.path();
         if dir.to_str().is_none() {
             return Err(Error::invalid(format!(
                 "a container cannot mount {}, because the path is not UTF-8; use another directory",
                 dir.display()
             )));
         }
-        if setup.config.user.is_some() && self.engine.is_rootless {
+        if setup.workspace.config.user.is_some() && self.engine.is_rootless {
             return Err(Error::invalid(
                 "a rootless engine runs commands only as its own user; leave out --user",
             ));
@@ -130,7 +130,7 @@ impl Containers {
         self.remove_leftovers(setup).await?;
         let unusable = |error: io::Error| Error::invalid(format!("{}: {error}", dir.display()));
         let lines = variables::file(&setup.env);
-        let file = setup.dir.dir.create_file(ENV_FILE);
+        let file = setup.workspace.dir.dir.create_file(ENV_FILE);
         file.and_then(|mut file| file.write_all(lines.as_bytes()))
             .map_err(unusable)?;
         let limits = self.limits(&self.take_gpus());
@@ -164,8 +164,8 @@ impl Containers {
         // For the first container that keeps the IDs of its user, Podman may copy the whole image.
         let time_max = self.engine.kept_ids.map_or(CALL_MAX, |_| PULL_MAX);
         let deadline = clock::boottime() + time_max;
-        let dir = setup.dir.path().join("probe");
-        let probe = setup.dir.dir.create_dir("probe")?;
+        let dir = setup.workspace.dir.path().join("probe");
+        let probe = setup.workspace.dir.dir.create_dir("probe")?;
         probe.make_searchable()?;
         let argv = [dir.join("none").into_os_string()];
         let (mut command, container, _gpus) =
@@ -299,7 +299,7 @@ impl Containers {
         let files = env.iter().find(|it| it.0 == declared::VARIABLE);
         args.extend(files.map(|it| mount(&it.1) + ",readonly"));
         // A secret is not written to the file, which would remain after a crash.
-        let private = [setup.config.secrets.variables(), env].concat();
+        let private = [setup.workspace.config.secrets.variables(), env].concat();
         let has_gpu = !gpus.1.is_empty();
         let variables = Variables::new(self.engine.kind, image, has_gpu, &setup.env, &private);
         args.extend(variables.args);
@@ -327,7 +327,7 @@ impl Containers {
         if let Some((uid, gid)) = self.engine.kept_ids {
             return [format!("--user={uid}:{gid}"), "--userns=keep-id".to_owned()];
         }
-        let (uid, gid) = match &setup.config.user {
+        let (uid, gid) = match &setup.workspace.config.user {
             _ if self.engine.is_rootless => (0, 0),
             Some(user) => (user.uid, user.gid),
             None => (
@@ -381,7 +381,12 @@ impl Containers {
 }
 
 fn shared_dir(setup: &Setup) -> &Path {
-    setup.dir.path().parent().unwrap_or(Path::new("/"))
+    setup
+        .workspace
+        .dir
+        .path()
+        .parent()
+        .unwrap_or(Path::new("/"))
 }
 
 /// Podman reads a filter as CSV, so the label has no commas and quotes.

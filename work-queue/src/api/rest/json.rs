@@ -221,7 +221,7 @@ shows! {
         /// The last attempts, oldest first. The leader removes them when memory runs low.
         attempts: Vec<Attempt> = all(view.attempts),
         progress: Option<Progress>,
-        #[serde(flatten)] result: JobResult = to_fields(view.result, view.result_is_json).into(),
+        #[serde(flatten)] result: JobResult = result_fields(view.result, view.result_is_json).into(),
         /// The output files. If this container has a blob store, each `uri` is a URL.
         outputs: Vec<Blob>,
         /// Each rule that holds the job back. Empty if it is running or final.
@@ -350,7 +350,7 @@ shows! {
         /// The result, if it is JSON.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<Value>)] result: Option<Box<RawValue>> = fields.0,
-        /// The result, if it is not JSON.
+        /// The bytes of the result, unless its worker has marked it as JSON and `result` has exactly these bytes.
         #[serde(skip_serializing_if = "Option::is_none")] result_base64: Option<Base64> = fields.1,
     }
 
@@ -392,7 +392,7 @@ shows! {
         state: State,
         /// Number of attempts so far.
         attempts: u32,
-        #[serde(flatten)] result: JobResult = to_fields(child.result, child.result_is_json).into(),
+        #[serde(flatten)] result: JobResult = result_fields(child.result, child.result_is_json).into(),
         /// The output files. If this container has a blob store, each `uri` is a URL.
         outputs: Vec<Blob>,
     }
@@ -533,5 +533,13 @@ impl<T: From<V>, V, N: ToString> From<(Vec<V>, Option<N>)> for Page<T> {
             items: all(items),
             next_page_token: next.map(|next| next.to_string()),
         }
+    }
+}
+
+/// Like [`to_fields`], but a result in base64 is also JSON if its bytes are. Endpoints in Go and Node often do not mark their JSON.
+fn result_fields(bytes: Option<bytes::Bytes>, is_json: bool) -> JsonOrBase64 {
+    match to_fields(bytes, is_json) {
+        (None, Some(base64)) => (serde_json::from_slice(&base64.0).ok(), Some(base64)),
+        fields => fields,
     }
 }

@@ -33,6 +33,13 @@ impl Engine {
         self.drain_until.is_none() && !self.signals.abort.is_cancelled() && !self.is_hung()
     }
 
+    /// Returns the number of further jobs that may start now.
+    fn usable_free_slots(&self) -> usize {
+        let slots = self.worker.slots;
+        let unusable = slots.saturating_sub(self.handler.usable_slots(slots));
+        self.free_slots.len().saturating_sub(unusable)
+    }
+
     /// Returns the number of leases to request now, which the stream protocol calls *credits*, and counts them as requested.
     pub(super) fn take_credits(&mut self) -> u32 {
         if self.link.as_ref().is_none_or(QueueLink::is_at_follower)
@@ -41,7 +48,7 @@ impl Engine {
         {
             return 0;
         }
-        let credits = self.free_slots.len().saturating_sub(self.requested);
+        let credits = self.usable_free_slots().saturating_sub(self.requested);
         self.requested += credits;
         u32::try_from(credits).unwrap_or(u32::MAX)
     }
@@ -83,7 +90,7 @@ impl Engine {
         if self.held.contains_key(&id) {
             return;
         }
-        let slot = match arrival.may_start {
+        let slot = match arrival.may_start && self.usable_free_slots() > 0 {
             true => self.free_slots.pop_first(),
             false => None,
         };

@@ -1,5 +1,9 @@
 //! Proves that the agent runs jobs with an HTTP endpoint in place of a command.
 
+mod connections;
+mod files;
+mod requests;
+
 use super::{Bench, failure, job};
 use quorate_runner::agent::{self, JobExecutor};
 use quorate_work_queue::machine::{Completion, Settlement};
@@ -8,6 +12,29 @@ use quorate_work_queue::{
 };
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Serves a handler of axum on a new port, and returns its URL.
+async fn serve<T: 'static>(handler: impl axum::handler::Handler<T, ()>) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(handler)).into_future());
+    url
+}
+
+fn bench_for(url: String) -> Bench {
+    Bench::with(10_000, JobExecutor::Http(url), tempfile::tempdir().unwrap())
+}
+
+async fn until(mut condition: impl FnMut() -> bool) {
+    let waiting = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), waiting)
+        .await
+        .expect("the condition holds");
+}
 
 /// Starts an application next to the agent. It responds with the status that the payload names.
 async fn application() -> String {
@@ -157,9 +184,7 @@ async fn request_after_large_result(kind: &str, end: &str) -> (String, String) {
         let content_type = headers["content-type"].to_str().unwrap().to_owned();
         bodies.send((content_type, body)).unwrap();
     };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(record)).into_future());
+    let url = serve(record).await;
 
     let queue = Queue::in_memory().await.unwrap();
     let stages =

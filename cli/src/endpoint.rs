@@ -1,0 +1,28 @@
+//! The flags for HTTP endpoints, which all commands with a worker share.
+
+use clap::Args;
+use quorate_runner::agent::EndpointOptions;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub(crate) struct EndpointFlags {
+    /// Give an HTTP endpoint the files of a command; headers such as Work-Input-Dir name paths in the work directory
+    #[arg(long)]
+    http_files: bool,
+    /// Send the bearer token in this file to an HTTP endpoint
+    #[arg(long, value_name = "FILE")]
+    http_token_file: Option<PathBuf>,
+    /// Do not slow down after ten responses in a row with 401, 403, 404, 405 or 408
+    #[arg(long)]
+    http_no_backoff: bool,
+}
+
+impl EndpointFlags {
+    pub(crate) fn options(&self) -> EndpointOptions {
+        EndpointOptions {
+            token_file: self.http_token_file.clone(),
+            has_files: self.http_files,
+            no_backoff: self.http_no_backoff,
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Decides how many jobs a worker may give to its endpoint, from what the earlier requests have shown.
+//!
+//! There are three reasons for fewer jobs than slots: the port is closed, the endpoint refuses each job, or it may still run
+//! requests that the worker has stopped.
+
+use hyper::StatusCode;
+use quorate_work_queue::machine::JobId;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The statuses that say more about the route or its login than about the job.
+const REFUSALS: [u16; 5] = [401, 403, 404, 405, 408];
+/// The number of refusals in a row after which the delays begin.
+pub(super) const REFUSALS_MAX: u32 = 10;
+const DELAY_FIRST: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(30);
+/// The interval of probes while the port is closed.
+const PROBE_CLOSED_EVERY: Duration = Duration::from_millis(500);
+/// The interval of probes while the port is open and the worker is idle.
+const PROBE_OPEN_EVERY: Duration = Duration::from_secs(5);
+/// The longest rest of a slot, unless the grace period is longer.
+const REST_MAX: Duration = Duration::from_secs(60);
+/// The number of jobs whose reset connection is remembered.
+const RESETS_MAX: usize = 1024;
+
+/// A change of the delays, for the log.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum DelayChange {
+    Grown(Duration),
+    Ended,
+}
+
+/// What a worker knows about its endpoint.
+#[derive(Debug, Default)]
+pub(super) struct Throttle {
+    /// The time of the last connection or probe.
+    checked_at: Option<Instant>,
+    /// Why that connection has failed.
+    unreachable: Option<String>,
+    /// Whether a job has returned since the port was last open. Until then the worker takes jobs, because a cache may have their
+    /// results.
+    is_blocked: bool,
+    /// The number of requests of running jobs.
+    pub(super) calls: usize,
+    /// The number of requests whose jobs have ended, and which the application may still run.
+    pub(super) abandoned: usize,
+    refusals: u32,
+    /// The length and the end of the last delay.
+    delay: Option<(Duration, Instant)>,
+    /// The last rest of each slot, since the last response.
+    rests: BTreeMap<usize, Duration>,
+    resets: VecDeque<JobId>,
+}
+
+impl Throttle {
+    /// Returns the number of jobs that may run now.
+    pub(super) fn usable_slots(&self, slots: usize, now: Instant) -> usize {
+        let usable = match self.delay {
+            _ if self.is_blocked => 0,
+            Some((_, until)) => usize::from(now >= until),
+            None => slots,
+        };
+        usable.min(slots.saturating_sub(self.abandoned))
+    }
+
+    /// Returns why the worker is not ready.
+    pub(super) fn problem(&self) -> Option<&str> {
+        match self.checked_at {
+            Some(_) => self.unreachable.as_deref(),
+            None => Some("the endpoint is not checked yet"),
+        }
+    }
+
+    /// Whether to probe the port now. `is_watched` says whether anyone reads the readiness. A busy application is not probed,
+    /// because one with a single thread accepts no connection meanwhile.
+    pub(super) fn needs_probe(&self, is_watched: bool, now: Instant) -> bool {
+        let interval = match self.unreachable {
+            Some(_) => PROBE_CLOSED_EVERY,
+            None => PROBE_OPEN_EVERY,
+        };
+        let is_due = self.checked_at.is_none_or(|at| now >= at + interval);
+        let is_idle = self.calls + self.abandoned == 0;
+        is_due && (self.is_blocked || (is_watched && is_idle))
+    }
+
+    /// Notes the result of a connection or a probe. Returns whether the port has opened or closed.
+    pub(super) fn checked(&mut self, unreachable: Option<String>, now: Instant) -> bool {
+        let has_changed = self.unreachable.is_some() != unreachable.is_some();
+        self.is_blocked &= unreachable.is_some();
+        self.unreachable = unreachable;
+        self.checked_at = Some(now);
+        has_changed
+    }
+
+    /// Notes that a job has not reached the application. No other job runs until a probe succeeds.
+    pub(super) fn block(&mut self) {
+        self.is_blocked = true;
+    }
+
+    /// Notes that the connection of a job was reset. Returns whether this is the first time, because an application or a proxy can
+    /// also reset each connection of a job that it has read.
+    pub(super) fn is_first_reset(&mut self, job: JobId) -> bool {
+        if self.resets.contains(&job) {
+            return false;
+        }
+        if self.resets.len() == RESETS_MAX {
+            self.resets.pop_front();
+        }
+        self.resets.push_back(job);
+        true
+    }
+
+    /// Notes the status of a response. Without `backs_off`, refusals cause no delay.
+    pub(super) fn responded(
+        &mut self,
+        status: StatusCode,
+        backs_off: bool,
+        now: Instant,
+    ) -> Option<DelayChange> {
+        self.rests.clear();
+        if !backs_off || !REFUSALS.contains(&status.as_u16()) {
+            self.refusals = 0;
+            return self.delay.take().map(|_| DelayChange::Ended);
+        }
+        self.refusals = self.refusals.saturating_add(1);
+        let length = match self.delay {
+            None if self.refusals < REFUSALS_MAX => return None,
+            None => DELAY_FIRST,
+            // The request is older than the delay.
+            Some((_, until)) if now < until => return None,
+            Some((length, _)) => DELAY_MAX.min(length * 2),
+        };
+        self.delay = Some((length, now + length));
+        Some(DelayChange::Grown(length))
+    }
+
+    /// Returns how long a slot rests after it has stopped a request whose end it cannot see. The time doubles until the next
+    /// response.
+    pub(super) fn next_rest(&mut self, slot: usize, grace: Duration) -> Duration {
+        let rest = match self.rests.get(&slot) {
+            Some(last) => last.saturating_mul(2).min(REST_MAX).max(grace),
+            None => grace,
+        };
+        self.rests.insert(slot, rest);
+        rest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn respond(throttle: &mut Throttle, status: u16, now: Instant) -> Option<DelayChange> {
+        throttle.responded(StatusCode::from_u16(status).unwrap(), true, now)
+    }
+
+    #[test]
+    fn ten_refusals_in_a_row_cause_delays_that_grow_to_30_s() {
+        let (mut throttle, mut now) = (Throttle::default(), Instant::now());
+        for status in [
+            [404; 9],
+            [400; 9],
+            [401, 403, 404, 405, 408, 401, 403, 404, 405],
+        ]
+        .concat()
+        {
+            assert_eq!(respond(&mut throttle, status, now), None);
+            assert_eq!(throttle.usable_slots(4, now), 4);
+        }
+        for delay in [1, 2, 4, 8, 16, 30, 30].map(Duration::from_secs) {
+            assert_eq!(
+                respond(&mut throttle, 404, now),
+                Some(DelayChange::Grown(delay))
+            );
+            assert_eq!(respond(&mut throttle, 404, now), None, "it was in flight");
+            assert_eq!(throttle.usable_slots(4, now + delay / 2), 0);
+            now += delay;
+            assert_eq!(throttle.usable_slots(4, now), 1);
+        }
+        assert_eq!(respond(&mut throttle, 500, now), Some(DelayChange::Ended));
+        assert_eq!(respond(&mut throttle, 404, now), None);
+        assert_eq!(throttle.usable_slots(4, now), 4);
+    }
+
+    #[test]
+    fn a_closed_port_stops_the_jobs_once_one_has_returned() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        assert!(throttle.problem().is_some() && throttle.needs_probe(true, now));
+        assert!(!throttle.needs_probe(false, now));
+        assert!(throttle.checked(Some("refused".into()), now));
+        assert_eq!(throttle.problem(), Some("refused"));
+        assert_eq!(throttle.usable_slots(4, now), 4);
+        throttle.block();
+        assert_eq!(throttle.usable_slots(4, now), 0);
+        assert!(throttle.needs_probe(false, now + PROBE_CLOSED_EVERY));
+        assert!(throttle.checked(None, now));
+        assert_eq!(
+            (throttle.problem(), throttle.usable_slots(4, now)),
+            (None, 4)
+        );
+        assert!(throttle.needs_probe(true, now + PROBE_OPEN_EVERY));
+        throttle.calls = 1;
+        assert!(!throttle.needs_probe(true, now + PROBE_OPEN_EVERY));
+    }
+
+    #[test]
+    fn the_rest_of_a_slot_doubles_until_the_next_response() {
+        let (mut throttle, grace) = (Throttle::default(), Duration::from_secs(5));
+        let rests = [0, 0, 1, 0, 0, 0, 0].map(|slot| throttle.next_rest(slot, grace).as_secs());
+        assert_eq!(rests, [5, 10, 5, 20, 40, 60, 60]);
+        respond(&mut throttle, 200, Instant::now());
+        assert_eq!(throttle.next_rest(0, grace), grace);
+    }
+}
