@@ -52,7 +52,7 @@ dist-test: ## install and run what `make dist` has built, the Arm programs under
 dist-scan: ## check the images of `make dist` for known vulnerabilities
 	deploy/dist/scan
 
-publish: ## upload a part of what `make dist` has built; PART=crates, wheels, images, chart or files
+publish: ## upload what `make dist` has built, the permanent parts last; PART=images, chart, visibility, files, wheels or crates uploads one
 	deploy/dist/publish "$$PART"
 
 portability: ## compile the crates and the command line for macOS, and the clients for Windows

@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-images test-python test-chart test-archives compat-programs compat-rust check-dependencies e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-images test-languages test-python test-chart test-publish test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-python-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-languages-long test-python-long test-publish-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -170,6 +170,16 @@ test-images test-images-long: test-build-all
 	$(if $(ENGINE),,$(NEEDS_DOCKER))
 	PYTHONPATH=tests/upgrade tests/pipelines/containers.py $(BIN)/quorate $(if $(ENGINE),--engine $(ENGINE)) $(if $(filter %-long,$@),--long)
 
+test-languages test-languages-long: test-build-all
+	$(call NEEDS,python3 node go)
+	for program in node go; do PATH=$$(dirname "$$(tools/find-program.sh $$program)"):$$PATH; done
+	export PYTHONPATH=tests/upgrade
+	tests/languages/test_endpoint.py $(BIN)/quorate
+	tests/languages/test_examples.py $(BIN)/quorate node $(if $(filter %-long,$@),go)
+	cd examples/go
+	test -z "$$(gofmt -l .)"
+	go vet ./...
+
 test-python test-python-long: test-build-all
 	FULL=$(if $(filter %-long,$@),1) tools/check-python-package.sh $(BIN)/quorate $(abspath $(TARGET))/python
 
@@ -187,6 +197,10 @@ test-chart:
 	PATH=$${helm%/*}:$$PATH
 	deploy/helm/render-bases.sh --check
 	python3 tests/kube/test_chart.py
+
+test-publish test-publish-long:
+	$(call NEEDS,python3 openssl)
+	python3 -B deploy/dist/tests/test_publish.py $(if $(filter %-long,$@),UploadTest,QuickTest)
 
 test-archives:
 	$(call NEEDS,python3)

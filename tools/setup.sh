@@ -16,6 +16,10 @@ install_python() {
     [ "$(id -u)" = 0 ] && { apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y python3-venv; } >&2 && has_python
 }
 
+install_node() {
+    node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' 2> /dev/null || tools/install-conda.sh node nodejs=24
+}
+
 need 'Python 3.11 or newer with venv' install_python
 need ffmpeg tools/install-ffmpeg.sh
 need 'the oldest ffmpeg (from micromamba)' tools/install-conda.sh ffmpeg-oldest 'ffmpeg=5.1.2=gpl*'
@@ -28,6 +32,8 @@ need nginx tools/unpack-debian-program.sh nginx nginx
 need promtool tools/unpack-debian-program.sh promtool promtool prometheus
 need 'Kubernetes and Helm (from micromamba)' tests/kube/cluster tools
 need 'buf (from micromamba)' tools/install-conda.sh buf buf=1.66.0
+need Node install_node
+need 'Go (from micromamba)' tools/install-conda.sh go go-nocgo=1.26.3
 need moto tools/install-venv.sh "$target/moto" tests/s3/requirements.txt
 need 'the Python packages of the tests' tools/lint-python.sh --install
 need cargo-deny tools/install-cargo-tool.sh cargo-deny "$(realpath -m "$target")/tools/cargo-deny"

@@ -1,0 +1,3 @@
+module example.com/quorate-examples
+
+go 1.21
