@@ -5,18 +5,26 @@ use quorate_core::runtime::Pattern;
 
 #[test]
 fn each_pattern_has_an_image_with_its_ports() {
-    let script = quorate_tidy::read("deploy/images/build");
+    let dockerfile = quorate_tidy::read("Dockerfile");
     for pattern in Pattern::SERVED {
         let mut ports = format!("{} {}", pattern.api_port(), pattern.ops_port());
         if let Some(peer_port) = pattern.peer_port() {
             ports = format!("{ports} {peer_port}");
         }
-        let start = format!("{pattern}|quorate-{pattern}|");
-        let row = script.lines().find(|line| line.contains(&start));
-        assert_eq!(
-            row.and_then(|row| row.split('|').nth(4)),
-            Some(ports.as_str()),
-            "the ports of {pattern} in the table of deploy/images/build"
+        let stage = |name: &str| {
+            let (_, rest) = dockerfile.split_once(&format!(" AS {name}\n")).unwrap();
+            rest.split("\nFROM ").next().unwrap()
+        };
+        let own = stage(&pattern.to_string());
+        for line in [
+            format!("EXPOSE {ports}\n"),
+            format!("QUORATE_OPS_LISTEN=[::]:{}\n", pattern.ops_port()),
+        ] {
+            assert!(own.contains(&line), "the stage {pattern} lacks {line}");
+        }
+        assert!(
+            stage("quorate").contains(&ports),
+            "the stage quorate does not expose {ports}"
         );
     }
 }
