@@ -6,8 +6,8 @@ use warnings;
 use IO::Socket::INET;
 
 $SIG{TERM} = sub { exit 0 };
-my $listen = IO::Socket::INET->new(LocalAddr => '127.0.0.1', LocalPort => 8080, Listen => 16, ReuseAddr => 1)
-    or die "cannot listen on 127.0.0.1:8080: $!";
+my $listen = IO::Socket::INET->new(LocalPort => 8080, Listen => 16, ReuseAddr => 1)
+    or die "cannot listen on port 8080: $!";
 while (my $client = $listen->accept) {
     $client->autoflush(1);
     # Connections are rare and short, so this example handles one at a time.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds example/elected:0.1.3 from perl of this host.
+# Builds example/elected:0.1.3 from perl of this host, and example/pause:0.1.3.
 set -euo pipefail
 cd "$(dirname "$0")"
 context=$(mktemp -d)
@@ -9,3 +9,4 @@ perl_base=$(perl -e 'use IO::Socket::INET; print $INC{"strict.pm"} =~ s{/strict\
 mkdir "$context/shared"
 touch "$context/shared/.keep"
 ../../images/docker-build --tag example/elected:0.1.3 --file Dockerfile "$context"
+../pause/build-image.sh

@@ -36,6 +36,15 @@ x-after-election: &after-election
   election-2: { condition: service_healthy }
   election-3: { condition: service_healthy }
 
+# A container gets a new network when it restarts, and those that have joined the old one lose theirs. An idle container
+# therefore owns each shared network.
+x-pod: &pod
+  image: example/pause:0.1.3
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+
 x-sidecar: &sidecar
   image: quorate/leader-election:0.1.3
   command: [sidecar]
@@ -55,6 +64,8 @@ x-app: &app
   security_opt: ["no-new-privileges:true"]
   pids_limit: 32
   mem_limit: 64m
+  # An instance exits with an error if it loses its sidecar or its leadership, and then campaigns again.
+  restart: on-failure
   volumes: ["shared:/shared"]
 
 services:
@@ -91,26 +102,32 @@ services:
       QUORATE_PEER_TLS_KEY: /run/quorate/secrets/node-3.key
     volumes: ["data-3:/var/lib/quorate", "secrets:/run/quorate/secrets:ro"]
 
+  pod-a:
+    <<: *pod
   sidecar-a:
     <<: *sidecar
+    network_mode: service:pod-a
     environment:
       <<: *client-env
       QUORATE_CANDIDATE_ID: app-a
   app-a:
     <<: *app
-    network_mode: service:sidecar-a
+    network_mode: service:pod-a
     environment: { APP_NAME: app-a, LEDGER: /shared/ledger }
     depends_on:
       sidecar-a: { condition: service_healthy }
 
+  pod-b:
+    <<: *pod
   sidecar-b:
     <<: *sidecar
+    network_mode: service:pod-b
     environment:
       <<: *client-env
       QUORATE_CANDIDATE_ID: app-b
   app-b:
     <<: *app
-    network_mode: service:sidecar-b
+    network_mode: service:pod-b
     environment: { APP_NAME: app-b, LEDGER: /shared/ledger }
     depends_on:
       sidecar-b: { condition: service_healthy }

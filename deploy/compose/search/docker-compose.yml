@@ -18,6 +18,12 @@ x-part: &part
   mem_limit: 256m
   restart: unless-stopped
 
+# A container gets a new network when it restarts, and those that have joined the old one lose theirs. An idle container
+# therefore owns each shared network.
+x-pod: &pod
+  <<: *part
+  image: example/pause:0.1.3
+
 x-gate: &gate
   <<: *part
   image: quorate/scatter-gather:0.1.3
@@ -45,10 +51,13 @@ services:
     network_mode: none
     volumes: ["secrets:/var/lib/quorate"]
 
+  pod-root:
+    <<: *pod
   root:
     <<: *part
     image: quorate/scatter-gather:0.1.3
     command: [serve]
+    network_mode: service:pod-root
     environment:
       QUORATE_FANOUTS_FILE: /etc/quorate/fanouts.json
       # The token for the gates.
@@ -66,53 +75,71 @@ services:
     <<: *part
     image: quorate/quorate:0.1.3
     command: [scatter, query, search, '{"q":"license","k":5}']
-    network_mode: service:root
+    network_mode: service:pod-root
     # The response is partial while a leaf is still reading its documents.
     restart: on-failure
     environment: { QUORATE_SERVERS: "http://127.0.0.1:7073" }
     depends_on:
       root: { condition: service_healthy }
 
+  pod-0-a:
+    <<: *pod
   gate-0-a:
     <<: *gate
+    network_mode: service:pod-0-a
   leaf-0-a:
     <<: *leaf
-    network_mode: service:gate-0-a
+    network_mode: service:pod-0-a
     command: [--leaf, "127.0.0.1:8080", --shard, "0"]
 
+  pod-0-b:
+    <<: *pod
   gate-0-b:
     <<: *gate
+    network_mode: service:pod-0-b
   leaf-0-b:
     <<: *leaf
-    network_mode: service:gate-0-b
+    network_mode: service:pod-0-b
     command: [--leaf, "127.0.0.1:8080", --shard, "0"]
 
+  pod-1-a:
+    <<: *pod
   gate-1-a:
     <<: *gate
+    network_mode: service:pod-1-a
   leaf-1-a:
     <<: *leaf
-    network_mode: service:gate-1-a
+    network_mode: service:pod-1-a
     command: [--leaf, "127.0.0.1:8080", --shard, "1"]
 
+  pod-1-b:
+    <<: *pod
   gate-1-b:
     <<: *gate
+    network_mode: service:pod-1-b
   leaf-1-b:
     <<: *leaf
-    network_mode: service:gate-1-b
+    network_mode: service:pod-1-b
     command: [--leaf, "127.0.0.1:8080", --shard, "1"]
 
+  pod-2-a:
+    <<: *pod
   gate-2-a:
     <<: *gate
+    network_mode: service:pod-2-a
   leaf-2-a:
     <<: *leaf
-    network_mode: service:gate-2-a
+    network_mode: service:pod-2-a
     command: [--leaf, "127.0.0.1:8080", --shard, "2"]
 
+  pod-2-b:
+    <<: *pod
   gate-2-b:
     <<: *gate
+    network_mode: service:pod-2-b
   leaf-2-b:
     <<: *leaf
-    network_mode: service:gate-2-b
+    network_mode: service:pod-2-b
     command: [--leaf, "127.0.0.1:8080", --shard, "2"]
 
 volumes:

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds example/transcode:0.1.3 from examples/transcode/Dockerfile, the transcoder of this checkout, and the binary in
 # quorate/quorate:0.1.3 (`make images` first). Its base has the ffmpeg of this host, so that it needs no network.
+# It also builds example/pause:0.1.3.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 # The image needs the ffmpeg of the system, because a copy below target does not run elsewhere.
@@ -22,3 +23,4 @@ base=$(deploy/images/docker-build "$work/base")
 docker cp "$container:/quorate" - | tar -x -C "$work/bin"
 install "$transcode" "$work/bin/transcode"
 deploy/images/docker-build --file examples/transcode/Dockerfile --build-arg "BASE=$base" --tag example/transcode:0.1.3 "$work/bin"
+deploy/compose/pause/build-image.sh

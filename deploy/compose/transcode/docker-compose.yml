@@ -93,10 +93,20 @@ services:
     tmpfs: ["/work:uid=65532,gid=65532,mode=0700,size=512m"]
     volumes: ["blobs:/blobs", "secrets:/run/quorate/secrets:ro"]
 
+  # A container gets a new network when it restarts, and those that have joined the old one lose theirs. An idle container
+  # therefore owns the network of `film` and its sidecar.
+  pod:
+    image: example/pause:0.1.3
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    restart: unless-stopped
+
   # The sidecar of `film`: one server on localhost, whatever happens to the cluster.
   sidecar:
     image: quorate/work-queue:0.1.3
     command: [sidecar]
+    network_mode: service:pod
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
@@ -110,11 +120,12 @@ services:
   film:
     image: example/transcode:0.1.3
     command: [run, --no-compare, --output, /blobs/film.mp4]
-    network_mode: service:sidecar
+    network_mode: service:pod
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     mem_limit: 1g
+    restart: on-failure:3
     depends_on:
       sidecar: { condition: service_healthy }
     environment:

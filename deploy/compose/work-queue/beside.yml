@@ -2,7 +2,7 @@
 #
 #   docker-compose -f deploy/compose/work-queue/docker-compose.yml -f deploy/compose/work-queue/beside.yml up
 #
-# The agent shares the network namespace of the application and sends each payload to it on localhost.
+# The agent sends each payload to the application by the name of its service, so either container can restart.
 services:
   worker:
     scale: 0
@@ -18,8 +18,7 @@ services:
 
   agent:
     image: quorate/quorate:0.1.3
-    command: [work, letters, --slots, "2", --work-dir, /work, --http, "http://127.0.0.1:8080/"]
-    network_mode: service:application
+    command: [work, letters, --slots, "2", --work-dir, /work, --http, "http://application:8080/"]
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

@@ -1,4 +1,4 @@
-//! Proves that each Compose file starts with one command, and that its example completes.
+//! Proves that each Compose file starts with one command, and that its example completes, also after a crash of a container.
 
 use super::Images;
 use super::docker::{docker, inspect, log_tail, logs, output};
@@ -31,12 +31,18 @@ pub(super) async fn work_queue(_: Images) -> anyhow::Result<String> {
 }
 
 pub(super) async fn beside(_: Images) -> anyhow::Result<String> {
-    finishes(&Example {
+    let up = Up::start(&Example {
         project: "quorate-e2e-beside",
         files: &["work-queue/docker-compose.yml", "work-queue/beside.yml"],
         finishes: &["producer"],
-    })
-    .await
+    })?;
+    up.finish_undisturbed().await?;
+    for service in ["application", "agent"] {
+        up.crash(service).await?;
+        up.repeat()?;
+        up.finish().await?;
+    }
+    Ok(up.summary())
 }
 
 pub(super) async fn pipeline(_: Images) -> anyhow::Result<String> {
@@ -49,30 +55,51 @@ pub(super) async fn pipeline(_: Images) -> anyhow::Result<String> {
 }
 
 pub(super) async fn election(_: Images) -> anyhow::Result<String> {
-    finishes(&Example {
+    let up = Up::start(&Example {
         project: "quorate-e2e-elected",
         files: &["election/docker-compose.yml"],
         finishes: &["app-a", "app-b"],
-    })
-    .await
+    })?;
+    up.finish_undisturbed().await?;
+    for service in ["sidecar-a", "app-a"] {
+        // While its sidecar is paused, the application cannot finish before the crash.
+        let sidecar = up.container("sidecar-a")?;
+        signal(&sidecar, "STOP")?;
+        up.repeat()?;
+        up.crash(service).await?;
+        signal(&sidecar, "CONT")?;
+        up.finish().await?;
+    }
+    Ok(up.summary())
 }
 
 pub(super) async fn transcode(_: Images) -> anyhow::Result<String> {
-    finishes(&Example {
+    let up = Up::start(&Example {
         project: "quorate-e2e-transcode",
         files: &["transcode/docker-compose.yml"],
         finishes: &["film"],
-    })
-    .await
+    })?;
+    up.crash("film").await?;
+    up.crash("sidecar").await?;
+    up.finish().await?;
+    Ok(up.summary())
 }
 
 pub(super) async fn search(_: Images) -> anyhow::Result<String> {
-    finishes(&Example {
+    let up = Up::start(&Example {
         project: "quorate-e2e-search",
         files: &["search/docker-compose.yml"],
         finishes: &["client"],
-    })
-    .await
+    })?;
+    up.finish().await?;
+    // Without the other replica, a complete response needs each of the containers that crash.
+    up.compose(&["kill", "leaf-0-b"])?;
+    for service in ["gate-0-a", "leaf-0-a", "root"] {
+        up.crash(service).await?;
+    }
+    up.repeat()?;
+    up.finish().await?;
+    Ok(up.summary())
 }
 
 pub(super) async fn nginx(_: Images) -> anyhow::Result<String> {
@@ -81,7 +108,8 @@ pub(super) async fn nginx(_: Images) -> anyhow::Result<String> {
         files: &["nginx/docker-compose.yml"],
         finishes: &[],
     })?;
-    let container = up.compose(&["ps", "--quiet", "nginx"])?;
+    let container = up.container("nginx")?;
+    up.crash("nginx").await?;
     while inspect(&container, "{{.State.Health.Status}}")? == "starting" {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -112,13 +140,18 @@ pub(super) async fn nginx(_: Images) -> anyhow::Result<String> {
 struct Up<'a> {
     example: &'a Example,
     dir: PathBuf,
+    begin: Instant,
 }
 
 impl<'a> Up<'a> {
     /// Returns when the services that others depend on are healthy.
     fn start(example: &'a Example) -> anyhow::Result<Self> {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/compose");
-        let up = Self { example, dir };
+        let up = Self {
+            example,
+            dir,
+            begin: Instant::now(),
+        };
         up.down()?;
         up.compose(&["up", "--detach"])
             .inspect_err(|_| tell_logs(&up))?;
@@ -147,6 +180,85 @@ impl<'a> Up<'a> {
         self.compose(&["down", "--volumes", "--remove-orphans", "--timeout", "10"])
             .map(|_| ())
     }
+
+    /// Returns the name of the container of a service, even if it has exited.
+    fn container(&self, service: &str) -> anyhow::Result<String> {
+        let project = self.example.project;
+        let container = docker(&[
+            "ps",
+            "--all",
+            "--format={{.Names}}",
+            &format!("--filter=label=com.docker.compose.project={project}"),
+            &format!("--filter=label=com.docker.compose.service={service}"),
+        ])?;
+        ensure!(!container.is_empty(), "{service} was not started");
+        Ok(container)
+    }
+
+    /// Kills the process of a service, and returns when Docker has restarted it.
+    async fn crash(&self, service: &str) -> anyhow::Result<()> {
+        let container = self.container(service)?;
+        let started = inspect(&container, "{{.State.StartedAt}}")?;
+        signal(&container, "KILL")?;
+        while inspect(&container, "{{.State.StartedAt}}")? == started {
+            self.wait(&container).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts the services again that have finished.
+    fn repeat(&self) -> anyhow::Result<()> {
+        for service in self.example.finishes {
+            docker(&["start", &self.container(service)?])?;
+        }
+        Ok(())
+    }
+
+    /// Returns when the example is completed, and checks that its servers still run.
+    async fn finish(&self) -> anyhow::Result<()> {
+        for service in self.example.finishes {
+            let container = self.container(service)?;
+            while inspect(&container, "{{.State.Status}} {{.State.ExitCode}}")? != "exited 0" {
+                self.wait(&container).await?;
+            }
+        }
+        let project = format!("label=com.docker.compose.project={}", self.example.project);
+        let running = docker(&["ps", "--quiet", "--filter", &project])?;
+        let running = running.lines().count();
+        ensure!(running >= 3, "only {running} containers are running");
+        Ok(())
+    }
+
+    /// Like `finish`, but a restart must not hide a failure.
+    async fn finish_undisturbed(&self) -> anyhow::Result<()> {
+        self.finish().await?;
+        for service in self.example.finishes {
+            let container = self.container(service)?;
+            let restarts = inspect(&container, "{{.RestartCount}}")?;
+            ensure!(
+                restarts == "0",
+                "{service} has failed:\n{}",
+                log_tail(&container)
+            );
+        }
+        Ok(())
+    }
+
+    /// Waits for a moment. Fails if the container has failed for good, or if the time of the example is over.
+    async fn wait(&self, container: &str) -> anyhow::Result<()> {
+        let state = inspect(container, "{{.State.Status}} {{.State.ExitCode}}")?;
+        let has_failed = state.starts_with("exited") && state != "exited 0";
+        if has_failed || self.begin.elapsed() > FINISHED_MAX {
+            tell_logs(self);
+            bail!("{container} is {state}:\n{}", log_tail(container));
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        Ok(())
+    }
+
+    fn summary(&self) -> String {
+        format!("finished after {:.1} s", self.begin.elapsed().as_secs_f64())
+    }
 }
 
 impl Drop for Up<'_> {
@@ -157,47 +269,21 @@ impl Drop for Up<'_> {
 }
 
 async fn finishes(example: &Example) -> anyhow::Result<String> {
-    let begin = Instant::now();
     let up = Up::start(example)?;
-    let started = begin.elapsed();
-    for service in example.finishes {
-        let container = up.compose(&["ps", "--quiet", service])?;
-        ensure!(!container.is_empty(), "{service} was not started");
-        let end = begin + FINISHED_MAX;
-        loop {
-            let state = inspect(&container, "{{.State.Status}} {{.State.ExitCode}}")?;
-            match state.as_str() {
-                "exited 0" => break,
-                state if state.starts_with("exited") => {
-                    tell_logs(&up);
-                    bail!("{service} {state}:\n{}", log_tail(&container))
-                }
-                _ if Instant::now() > end => {
-                    tell_logs(&up);
-                    bail!("{service} is still {state}:\n{}", log_tail(&container))
-                }
-                _ => tokio::time::sleep(Duration::from_millis(200)).await,
-            }
-        }
-    }
-    let took = begin.elapsed();
-    // The servers must still run after the example is completed.
-    let running = docker(&[
-        "ps",
-        "--quiet",
-        "--filter",
-        &format!("label=com.docker.compose.project={}", example.project),
-    ])?;
+    up.finish().await?;
+    Ok(up.summary())
+}
+
+/// Sends a signal to the process of a container. After `docker kill`, Docker would not restart it.
+fn signal(container: &str, name: &str) -> anyhow::Result<()> {
+    let pid = inspect(container, "{{.State.Pid}}")?;
+    ensure!(pid != "0", "{container} is not running");
+    let sent = output(Command::new("sh").args(["-c", &format!("kill -s {name} {pid}")]))?;
     ensure!(
-        running.lines().count() >= 3,
-        "only {} containers are running",
-        running.lines().count()
+        sent.status.success(),
+        "this test must reach the processes of the engine: run it on the same host, as root"
     );
-    Ok(format!(
-        "up after {:.1} s, finished after {:.1} s",
-        started.as_secs_f64(),
-        took.as_secs_f64()
-    ))
+    Ok(())
 }
 
 /// Returns the output of all services, for the analysis of a failure.

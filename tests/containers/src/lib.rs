@@ -138,7 +138,7 @@ pub static SCENARIOS: &[Scenario] = &[
     scenario!(
         "compose-beside",
         compose::beside,
-        "an unmodified application processes jobs through the worker agent next to it"
+        "an unmodified application processes jobs through the worker agent next to it, also after a crash of either"
     ),
     scenario!(
         "compose-pipeline",
@@ -148,22 +148,22 @@ pub static SCENARIOS: &[Scenario] = &[
     scenario!(
         "compose-election",
         compose::election,
-        "the Compose file of leader election starts with one command, and both instances of the application lead in turn"
+        "the Compose file of leader election starts with one command, and both instances of the application lead in turn, also after a crash of one or of its sidecar"
     ),
     scenario!(
         "compose-nginx",
         compose::nginx,
-        "an unmodified nginx has a health check, metrics and a log in JSON through its adapters"
+        "an unmodified nginx has a health check, metrics and a log in JSON through its adapters, after a crash"
     ),
     scenario!(
         "compose-transcode",
         compose::transcode,
-        "the transcoding pipeline starts with one command, and the film passes every check"
+        "the transcoding pipeline starts with one command, and the film passes every check after a crash of the client and of its sidecar"
     ),
     scenario!(
         "compose-search",
         compose::search,
-        "the search with a root and six leaves behind gates starts with one command, and the client receives a complete response"
+        "the search with a root and six leaves behind gates starts with one command, and the client receives a complete response, also after a crash of a gate, a leaf and the root"
     ),
 ];
 
