@@ -7,6 +7,7 @@
 use crate::errors::Exit;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
 use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -55,8 +56,11 @@ async fn run() -> std::io::Result<u8> {
             while arrived.recv().await.is_some() && received.send(number).is_ok() {}
         });
     }
+    let mut arguments = std::env::args_os();
     let child = Command::new("/proc/self/exe")
-        .args(std::env::args_os().skip(1))
+        // The help and the errors show this name.
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments)
         .spawn()?;
     let child = Pid::from_child(&child);
     loop {

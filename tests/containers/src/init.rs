@@ -22,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn process_one(_: Images) -> anyhow::Result<String> {
     let e2e = Run::new("quorate-e2e-init");
     let (name, label) = (e2e.named("one"), e2e.label());
+    let help = docker(&["run", "--rm", "--label", &label, IMAGE, "work", "--help"])?;
+    ensure!(help.contains("Usage: quorate work"), "{help}");
     #[rustfmt::skip]
     docker(&[
         "run", "--detach", "--name", &name, "--label", &label, "--network", "none", "--read-only", "--cpus", "0.5",
