@@ -31,7 +31,7 @@ class FanOutTest(Test):
         until(lambda: is_ready(ops))
 
     def start_leaves(self) -> str:
-        """The path of a request selects the behavior: `fail`, `hang`, `text`, or a number for the response."""
+        """The path of a request selects the behavior: `fail`, `hang`, `text`, `plain`, or a number for the response."""
         calls, ended = self.calls, threading.Event()
 
         class Leaf(BaseHTTPRequestHandler):
@@ -44,7 +44,8 @@ class FanOutTest(Test):
                     self.send_response_only(500 if name == "fail" else 200)
                     self.send_header("Content-Type", "application/json" if name.isdigit() else "text/plain")
                     self.end_headers()
-                    self.wfile.write(f'{{"value":{name}}}'.encode() if name.isdigit() else b"\xff text")
+                    text = b'{"value":41}\n' if name == "plain" else b"\xff text"
+                    self.wfile.write(f'{{"value":{name}}}'.encode() if name.isdigit() else text)
 
         server = ThreadingHTTPServer(("127.0.0.1", 0), Leaf)
         threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
@@ -80,6 +81,12 @@ class FanOutTest(Test):
         with self.assertRaisesRegex(ValueError, "the result of fan-out add has the wrong type"):
             self.define().query(result_type=list[int])
         self.assertEqual(self.define("text", merge="first").query(key="z").result, b"\xff text")
+
+    def test_json_that_is_labelled_as_text_is_json(self) -> None:
+        first = self.define("plain", merge="first")
+        self.assertEqual(first.query(key="z").result, {"value": 41})
+        self.assertEqual(first.query(key="z", result_type=Total).result, Total(41))
+        self.assertEqual(first.query(key="z", result_type=bytes).result, b'{"value":41}\n')
 
     def test_keys_and_ranges_select_shards(self) -> None:
         add = self.define()

@@ -12,6 +12,7 @@ use super::histogram::Histogram;
 use super::json_merge::JsonMerge;
 use super::majority::Majority;
 use super::min_max::MinMax;
+use super::no_content::SkipNoContent;
 use super::optional::Optional;
 use super::sum::SumFold;
 use super::top_k::TopK;
@@ -37,6 +38,11 @@ impl Builtin {
     fn state(&self, merge_bytes: usize, page: Option<&Page>) -> Box<dyn MergeAccumulator> {
         let fold = self.spec.fold(page, merge_bytes);
         let fold = fold.expect("a Builtin is created only from a specification that has a fold");
+        let fold = match self.spec {
+            // These choose a whole answer, which may be one without content.
+            MergeSpec::First(_) | MergeSpec::Majority(_) => fold,
+            _ => Box::new(SkipNoContent::new(fold)),
+        };
         let dropped = page.map(|page| page.dropped.clone()).unwrap_or_default();
         Box::new(Limited {
             fold,

@@ -38,6 +38,8 @@ pub(super) struct Concat {
     options: ConcatOptions,
     parts: BTreeMap<u32, Part>,
     bytes: usize,
+    /// Whether the bodies have different content types, which is allowed only if all are JSON.
+    is_mixed: bool,
 }
 
 struct Part {
@@ -52,19 +54,31 @@ impl Concat {
             options,
             parts: BTreeMap::new(),
             bytes: 0,
+            is_mixed: false,
         }
     }
 
-    /// Rejects a body whose content type differs from that of the others.
-    fn check_same_type(&self, answer: &ShardAnswer) -> Result<(), RejectedAnswer> {
+    /// Returns whether the content types differ once this body is added. Rejects it if they do, unless all bodies are JSON.
+    fn check_types(&self, answer: &ShardAnswer) -> Result<bool, RejectedAnswer> {
         let Some(kept) = self.parts.values().next() else {
-            return Ok(());
+            return Ok(false);
         };
         let kept = media_type(kept.content_type.as_deref().unwrap_or_default());
         let given = media_type(answer.content_type.as_deref().unwrap_or_default());
-        if kept == given {
-            return Ok(());
+        if kept == given && !self.is_mixed {
+            return Ok(false);
         }
+        let is_part_json = |part: &Part| is_json_body(part.content_type.as_deref(), &part.text);
+        if is_json_body(answer.content_type.as_deref(), &answer.body)
+            && (self.is_mixed || self.parts.values().all(is_part_json))
+        {
+            return Ok(true);
+        }
+        let kept = if self.is_mixed {
+            "application/json"
+        } else {
+            &kept
+        };
         Err(RejectedAnswer {
             reason: Reason::ContentType,
             detail: format!(
@@ -72,6 +86,11 @@ impl Concat {
             ),
         })
     }
+}
+
+/// Whether a body is labelled as JSON, or is JSON under a type that allows it.
+fn is_json_body(content_type: Option<&str>, body: &[u8]) -> bool {
+    content_type.is_some_and(json::is_json) || json::value(content_type, body).is_some()
 }
 
 impl Fold for Concat {
@@ -94,6 +113,7 @@ impl Fold for Concat {
     }
 
     fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+        let mut is_mixed = false;
         let part = if let Some(pointer) = &self.options.pointer {
             let raw = json::require(answer, pointer)?;
             // Only checks the array: the text between the brackets is kept unchanged.
@@ -104,7 +124,7 @@ impl Fold for Concat {
                 text: Bytes::copy_from_slice(text[1..text.len() - 1].trim().as_bytes()),
             }
         } else {
-            self.check_same_type(answer)?;
+            is_mixed = self.check_types(answer)?;
             Part {
                 content_type: answer.content_type.clone(),
                 text: answer.body.clone(),
@@ -113,6 +133,7 @@ impl Fold for Concat {
         let bytes = self.bytes + ENTRY_BYTES + part.text.len() + self.options.separator.len();
         Ok(Staged::new(bytes, move || {
             self.bytes = bytes;
+            self.is_mixed = is_mixed;
             self.parts.insert(answer.index, part);
         }))
     }

@@ -50,6 +50,12 @@ impl Fold for Count {
         Ok(Staged::new(size_of::<Self>(), move || self.count = count))
     }
 
+    fn skip(&mut self, answers: u64) {
+        if self.options.of.is_none() {
+            self.count = self.count.saturating_add(answers);
+        }
+    }
+
     fn finish(&self) -> Result<Merged, MergeFailure> {
         let count = self.count.to_string();
         Ok(Merged::json(self.options.pointer.wrap(&count)))

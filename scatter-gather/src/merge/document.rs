@@ -129,6 +129,10 @@ impl Fold for Document {
         }))
     }
 
+    fn skip(&mut self, answers: u64) {
+        self.fold.skip(answers);
+    }
+
     fn partial(&self) -> Result<Merged, MergeFailure> {
         self.write(&self.fold.partial()?)
     }

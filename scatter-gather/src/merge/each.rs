@@ -67,6 +67,12 @@ impl Fold for Each {
         Ok(Staged::new(bytes, commit))
     }
 
+    fn skip(&mut self, answers: u64) {
+        for part in &mut self.parts {
+            part.skip(answers);
+        }
+    }
+
     fn partial(&self) -> Result<Merged, MergeFailure> {
         self.join(Fold::partial)
     }

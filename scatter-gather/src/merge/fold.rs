@@ -28,6 +28,9 @@ pub(super) trait Fold: Send + 'static {
     /// Reads an answer. Only the commit of the result may change the state.
     fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer>;
 
+    /// Records this number of answers without content, which [`Fold::stage`] does not get.
+    fn skip(&mut self, _answers: u64) {}
+
     /// See [`MergeAccumulator::partial`].
     fn partial(&self) -> Result<Merged, MergeFailure> {
         self.finish()

@@ -28,8 +28,17 @@ pub(crate) fn text(body: &[u8]) -> Result<&str, RejectedAnswer> {
 
 /// Returns the whole answer. Rejects one that is not JSON.
 pub(super) fn document(answer: &ShardAnswer) -> Result<&RawValue, RejectedAnswer> {
-    check_type(answer)?;
-    serde_json::from_str(text(&answer.body)?).map_err(|error| not_json(&error))
+    parse(answer, |text| {
+        serde_json::from_str(text).map_err(|error| not_json(&error))
+    })
+}
+
+/// Returns a body as JSON, if it is JSON and its content type allows that.
+pub(super) fn value<'a>(content_type: Option<&str>, body: &'a [u8]) -> Option<&'a RawValue> {
+    if !may_be_json(content_type) {
+        return None;
+    }
+    serde_json::from_str(text(body).ok()?).ok()
 }
 
 /// Returns the text of the value at `pointer`, or `None`. Rejects a text that is not JSON.
@@ -67,8 +76,7 @@ pub(super) fn find<'a>(
     answer: &'a ShardAnswer,
     pointer: &Pointer,
 ) -> Result<Option<&'a RawValue>, RejectedAnswer> {
-    check_type(answer)?;
-    at(text(&answer.body)?, pointer)
+    parse(answer, |text| at(text, pointer))
 }
 
 /// Returns the text of the value at `pointer`. Rejects an answer that has none.
@@ -117,13 +125,20 @@ pub(super) fn no_number(pointer: &Pointer) -> RejectedAnswer {
     ))
 }
 
-/// Rejects an answer whose content type is not JSON. An answer without a content type may be JSON.
-pub(super) fn check_type(answer: &ShardAnswer) -> Result<(), RejectedAnswer> {
-    let Some(given) = &answer.content_type else {
-        return Ok(());
+/// Reads the text of an answer with `reader`. An answer that is neither JSON nor labelled as such is rejected for its type.
+fn parse<'a, T>(
+    answer: &'a ShardAnswer,
+    reader: impl FnOnce(&'a str) -> Result<T, RejectedAnswer>,
+) -> Result<T, RejectedAnswer> {
+    let parsed = || text(&answer.body).and_then(reader);
+    let given = answer.content_type.as_deref();
+    let Some(given) = given.filter(|given| !is_json(given)) else {
+        return parsed();
     };
-    if is_json(given) {
-        return Ok(());
+    if may_be_json(Some(given))
+        && let Ok(value) = parsed()
+    {
+        return Ok(value);
     }
     Err(RejectedAnswer {
         reason: Reason::ContentType,
@@ -138,6 +153,13 @@ pub(super) fn check_type(answer: &ShardAnswer) -> Result<(), RejectedAnswer> {
 pub(crate) fn is_json(content_type: &str) -> bool {
     let essence = media_type(content_type);
     essence == "application/json" || essence == "text/json" || essence.ends_with("+json")
+}
+
+/// Whether a response with this content type is JSON if it can be parsed. A handler that sets no type sends none in Node, and
+/// `text/plain` in Go.
+pub(crate) fn may_be_json(content_type: Option<&str>) -> bool {
+    content_type
+        .is_none_or(|given| is_json(given) || matches!(&*media_type(given), "" | "text/plain"))
 }
 
 /// Returns a canonical text, which is the same for equal values. The order of members, white space, and the notation of numbers

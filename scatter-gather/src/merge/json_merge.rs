@@ -59,6 +59,8 @@ pub(super) struct JsonMerge {
     options: JsonOptions,
     bodies: BTreeMap<u32, Bytes>,
     bytes: usize,
+    /// Whether a shard has had no content.
+    has_skipped: bool,
 }
 
 impl JsonMerge {
@@ -67,6 +69,7 @@ impl JsonMerge {
             options,
             bodies: BTreeMap::new(),
             bytes: 0,
+            has_skipped: false,
         }
     }
 }
@@ -88,7 +91,14 @@ impl Fold for JsonMerge {
         }))
     }
 
+    fn skip(&mut self, _answers: u64) {
+        self.has_skipped = true;
+    }
+
     fn finish(&self) -> Result<Merged, MergeFailure> {
+        if self.bodies.is_empty() && self.has_skipped {
+            return Ok(Merged::json("{}"));
+        }
         let bodies: Vec<Bytes> = self.bodies.values().cloned().collect();
         merge_documents(&bodies, self.options)
     }

@@ -5,6 +5,7 @@
 //! {"request":true,"body":{"q":"shoes"}}
 //! {"shard":"0","status":200,"body":{"value":1}}
 //! {"shard":"1","status":200,"content_type":"text/plain","body_base64":"aGVsbG8="}
+//! {"shard":"2","status":200,"content_type":"text/plain","body":41,"body_base64":"NDE="}
 //! ```
 
 use super::{RejectedAnswer, ShardAnswer, json};
@@ -73,15 +74,19 @@ impl<'a> Line<'a> {
 /// Returns an answer as a JSON line.
 pub(crate) fn line(answer: &ShardAnswer) -> Result<Bytes, RejectedAnswer> {
     let given = answer.content_type.as_deref();
-    let line = Line {
+    let mut line = Line {
         shard: Some(Cow::Borrowed(&*answer.shard)),
         status: Some(answer.status),
         ..Line::with_body(given, &answer.body)
     };
-    if line.body.is_none() && given.is_some_and(json::is_json) {
-        return Err(RejectedAnswer::malformed(
-            "the content type of the answer is JSON but the body is not",
-        ));
+    if line.body.is_none() && !answer.is_no_content() {
+        if given.is_some_and(json::is_json) {
+            return Err(RejectedAnswer::malformed(
+                "the content type of the answer is JSON but the body is not",
+            ));
+        }
+        // Text that is JSON has both members, because a container may need its exact bytes.
+        line.body = json::value(given, &answer.body);
     }
     Ok(line.encode())
 }
@@ -119,14 +124,14 @@ pub(crate) fn read_line(line: &[u8], index: u32) -> Result<Entry, String> {
             Some("application/json".into()),
             Bytes::copy_from_slice(json.get().as_bytes()),
         ),
-        (None, Some(text)) => (
+        (_, Some(text)) => (
             line.content_type.map(Into::into),
             STANDARD
                 .decode(text)
                 .map_err(|_| "body_base64 is not base64")?
                 .into(),
         ),
-        _ => return Err("send either body or body_base64".to_owned()),
+        (None, None) => return Err("send body or body_base64".to_owned()),
     };
     if line.request {
         return Ok(Entry::Request { content_type, body });
@@ -144,6 +149,22 @@ pub(crate) fn read_line(line: &[u8], index: u32) -> Result<Entry, String> {
 #[cfg(all(test, feature = "server"))]
 mod tests {
     use super::*;
+
+    /// A merger in Rust gets the exact bytes and the content type of a line that has both members.
+    #[test]
+    fn json_as_text_is_read_unchanged() {
+        let sent = ShardAnswer {
+            content_type: Some("text/plain".into()),
+            ..ShardAnswer::new(0, " 41\n")
+        };
+        let Ok(Entry::Answer(read)) = read_line(&line(&sent).unwrap(), 0) else {
+            panic!("the line is no answer");
+        };
+        assert_eq!(
+            (read.content_type, read.body),
+            (sent.content_type, sent.body)
+        );
+    }
 
     /// The JSON value `null` is an answer like any other.
     #[test]

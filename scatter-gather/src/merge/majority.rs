@@ -5,7 +5,7 @@
 //! answer.
 
 use super::fold::{Fold, Staged};
-use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
+use super::{MergeFailure, Merged, NO_CONTENT, Pointer, RejectedAnswer, ShardAnswer, json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -71,6 +71,8 @@ impl Majority {
     fn ballot(&self, votes: u64, answer: ShardAnswer) -> Result<(Bytes, Ballot), RejectedAnswer> {
         let choice = match &self.options.pointer {
             None => answer.body.clone(),
+            // No value has an empty text.
+            Some(_) if answer.is_no_content() => Bytes::new(),
             Some(pointer) => json::canonical(json::require(&answer, pointer)?).into(),
         };
         let ballot = Ballot {
@@ -92,7 +94,14 @@ impl Majority {
             let body = STANDARD
                 .decode(&vote.body_base64)
                 .map_err(|_| malformed())?;
+            // With a pointer, the inner node has accepted an empty body only with this status.
+            let status = if body.is_empty() {
+                NO_CONTENT
+            } else {
+                answer.status
+            };
             let answer = ShardAnswer {
+                status,
                 content_type: vote.content_type,
                 body: body.into(),
                 ..answer.clone()

@@ -11,6 +11,8 @@ pub(super) struct MinMax {
     /// How a number must compare to the best one so far to replace it: `Less` for `min`, and `Greater` for `max`.
     better: Ordering,
     best: Option<BestNumber>,
+    /// Whether a shard has had no content.
+    has_skipped: bool,
 }
 
 /// A number, its shard, and its text.
@@ -26,6 +28,7 @@ impl MinMax {
             pointer,
             better,
             best: None,
+            has_skipped: false,
         }
     }
 }
@@ -55,9 +58,14 @@ impl Fold for MinMax {
         Ok(Staged::new(bytes, || self.best = best.or(self.best.take())))
     }
 
+    fn skip(&mut self, _answers: u64) {
+        self.has_skipped = true;
+    }
+
     fn finish(&self) -> Result<Merged, MergeFailure> {
         match &self.best {
             Some(best) => Ok(Merged::json(self.pointer.wrap(&best.text))),
+            None if self.has_skipped => Ok(Merged::json(self.pointer.wrap("null"))),
             None => Err(MergeFailure::NoResult("no number was merged".to_owned())),
         }
     }

@@ -31,6 +31,7 @@ mod json_merge;
 pub(crate) mod line;
 mod majority;
 mod min_max;
+mod no_content;
 mod number;
 mod optional;
 mod pointer;
@@ -50,7 +51,7 @@ pub use group_by::{GroupByOptions, GroupOrder};
 pub use histogram::HistogramOptions;
 #[doc(hidden)]
 pub use json::is_equal;
-pub(crate) use json::is_json;
+pub(crate) use json::{is_json, may_be_json};
 pub use json_merge::{JsonOptions, OnArrays, OnConflict};
 pub use majority::MajorityOptions;
 pub use pointer::{Pointer, PointerError};
@@ -68,6 +69,9 @@ use futures::future::BoxFuture;
 use quorate_core::error::{Code, Error};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The HTTP status of a leaf that has nothing.
+const NO_CONTENT: u16 = 204;
 
 /// A whole answer of one shard.
 #[derive(Clone, Debug)]
@@ -98,6 +102,11 @@ impl ShardAnswer {
             body: body.into(),
             nested: false,
         }
+    }
+
+    /// Whether the leaf has said that it has nothing.
+    fn is_no_content(&self) -> bool {
+        self.status == NO_CONTENT
     }
 }
 

@@ -110,7 +110,8 @@ impl Reply {
             let coding = coding.as_bytes();
             coding.eq_ignore_ascii_case(b"identity") || coding.eq_ignore_ascii_case(b"chunked")
         };
-        if codings.all(plain) {
+        // Middleware may name a coding although there is no body.
+        if self.status == StatusCode::NO_CONTENT || codings.all(plain) {
             return Ok(());
         }
         Err(CallError::new(

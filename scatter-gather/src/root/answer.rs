@@ -5,7 +5,7 @@ use crate::gather::{
     AttemptId, CallKind, Counts, Covered, Failure, GatherReport, MapId, Reason, Replica,
     ShardIndex, ShardOutcome,
 };
-use crate::merge::{Merged, is_json};
+use crate::merge::{MergeSpec, Merged, is_json, may_be_json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_core::error::{Code, Error};
@@ -144,10 +144,10 @@ pub struct Envelope {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "server", schema(value_type = Option<serde_json::Value>))]
     pub result: Option<Box<RawValue>>,
-    /// The result, if it is not JSON.
+    /// The result, if it is not JSON or its content type is `text/plain`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_base64: Option<String>,
-    /// The content type, if the result is not JSON or is sent to a parent in a tree.
+    /// The content type, if there is `result_base64` or the result is sent to a parent in a tree.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// Whether every planned shard was merged whole.
@@ -245,15 +245,21 @@ impl Answer {
         let Merged { content_type, body } = &self.merged;
         let text = std::str::from_utf8(body).ok();
         let json = text.and_then(|text| RawValue::from_string(text.to_owned()).ok());
-        let json = json.filter(|_| content_type.as_deref().is_none_or(is_json));
+        let has_other_type = content_type.as_deref().is_some_and(|given| !is_json(given));
+        // JSON that an application has labelled as text gets both members. A parent takes only one, and joined texts are JSON
+        // only by chance.
+        let is_joined = matches!(self.record.fanout.spec().merge, MergeSpec::Concat(_));
+        let may_have_both = may_be_json(content_type.as_deref()) && !self.nested && !is_joined;
+        let json = json.filter(|_| !has_other_type || may_have_both);
         // A parent needs the exact body. `result` loses the white space around a value, and `null` is read as no result.
         let json = json.filter(|json| !self.nested || (json.get() == body && json.get() != "null"));
+        let has_base64 = has_other_type || json.is_none();
         Envelope {
             content_type: content_type
                 .as_deref()
-                .filter(|_| self.nested || json.is_none())
+                .filter(|_| self.nested || has_base64)
                 .map(str::to_owned),
-            result_base64: json.is_none().then(|| STANDARD.encode(body)),
+            result_base64: has_base64.then(|| STANDARD.encode(body)),
             result: json,
             complete: self.complete,
             shards: self.shards(),

@@ -10,6 +10,7 @@ mod keys;
 mod malformed;
 mod merge_request;
 mod names;
+mod ordinary;
 mod pages;
 mod pool;
 mod rejections;

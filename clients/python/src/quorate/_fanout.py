@@ -80,6 +80,9 @@ class BaseFanOut:
             raise ValueError(f"the deadline is out of range; use more than 0 and at most {TIMEOUT_MAX:g} seconds")
         data = b"" if body is None else body if isinstance(body, bytes) else to_json(body)
         report = await self._send(selection + _headers(body, headers), data, now() + limit)
+        if result_type is Any and "result" in report:
+            # JSON that an application has labelled as text comes in both forms. Other types read the exact bytes.
+            report.pop("result_base64", None)
         merged = unpack("result", report)
         try:
             result = read(merged, lambda: to_json(merged).decode())

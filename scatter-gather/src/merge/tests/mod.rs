@@ -3,6 +3,7 @@
 
 mod documents;
 mod orders;
+mod ordinary;
 mod pages;
 mod root;
 mod server;
@@ -82,6 +83,7 @@ fn merge_in_tree(
         let partial = inner.partial().unwrap();
         root.push(ShardAnswer {
             nested: true,
+            content_type: partial.content_type,
             ..piece(index, partial.body)
         })
         .unwrap();
