@@ -147,6 +147,7 @@ impl Api {
 
     /// Returns the answer of the old Kubernetes leader-elector sidecar. The name is empty if the leader is not known.
     pub(crate) async fn named(&self, election: Name) -> Named {
+        let warning = self.warning(&election);
         // If the sidecar's own candidate has a valid lease, it is the leader, and no request to the cluster is needed.
         if let (Some(sessions), Some(own)) = (&self.sessions, &self.candidate)
             && let Some((token, valid_for)) =
@@ -156,6 +157,7 @@ impl Api {
                 name: own.to_string(),
                 fencing_token: Some(token.0),
                 valid_for_ms: millis(valid_for),
+                warning,
             };
         }
         let answer = self
@@ -176,6 +178,7 @@ impl Api {
             name: known.map(|(name, _)| name.to_string()).unwrap_or_default(),
             fencing_token: known.map(|(_, token)| token.0).filter(|token| *token != 0),
             valid_for_ms: millis(answer.valid_for.unwrap_or_default()),
+            warning,
         }
     }
 

@@ -144,6 +144,9 @@ pub struct Election {
     /// The settings, if the election was configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<Settings>,
+    /// Why the sidecar does not campaign for its application, and the setting that it lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<&'static str>,
 }
 
 impl From<ElectionAnswer> for Election {
@@ -168,6 +171,7 @@ impl From<ElectionAnswer> for Election {
             revision,
             as_of,
             settings: Some(view.settings).filter(|_| view.configured),
+            warning: None,
         }
     }
 }
@@ -333,6 +337,9 @@ pub struct Named {
     pub fencing_token: Option<u64>,
     /// The time in milliseconds for which the candidate of this sidecar may act as leader. 0 if it may not.
     pub valid_for_ms: u64,
+    /// Why the sidecar does not campaign for its application, and the setting that it lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<&'static str>,
 }
 
 #[cfg(test)]

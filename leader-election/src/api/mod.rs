@@ -12,6 +12,7 @@ pub mod rest;
 mod answer;
 mod authorized;
 mod dashboard;
+pub(crate) mod missing_proof;
 mod watch;
 
 use crate::election::SessionManager;
@@ -19,6 +20,7 @@ use crate::machine::{Leaderships, Query};
 use crate::service::{ElectionService, Observation, RequestContext};
 use authorized::Authorized;
 use futures::StreamExt as _;
+use missing_proof::UnwatchedCampaign;
 use quorate_core::error::Error;
 use quorate_core::runtime::ProcessRole;
 use quorate_core::types::Name;
@@ -34,6 +36,7 @@ pub struct Api {
     service: Arc<dyn ElectionService>,
     sessions: Option<Arc<SessionManager>>,
     candidate: Option<Name>,
+    unwatched: Option<UnwatchedCampaign>,
     role: ProcessRole,
     drain: CancellationToken,
 }
@@ -60,6 +63,7 @@ impl Api {
             service: Arc::new(Authorized::new(service, role == ProcessRole::Sidecar)),
             sessions: None,
             candidate,
+            unwatched: None,
             role,
             drain,
         }
@@ -69,6 +73,13 @@ impl Api {
     #[must_use]
     pub(crate) fn with_sessions(mut self, sessions: Arc<SessionManager>) -> Self {
         self.sessions = Some(sessions);
+        self
+    }
+
+    /// Lets the responses about the election of a sidecar say when it does not campaign.
+    #[must_use]
+    pub(crate) fn with_unwatched(mut self, campaign: Option<UnwatchedCampaign>) -> Self {
+        self.unwatched = campaign;
         self
     }
 

@@ -186,6 +186,26 @@ async fn an_application_that_exits_is_followed_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn responses_name_the_missing_setting_until_a_stream_is_the_proof() {
+    let server = Container::start().await;
+    let sidecar = first(server.address, &[]).await;
+    let warning = async |path| sidecar.http().get(path).await.ok()["warning"].clone();
+    for path in ["/", "/v1/elections/e"] {
+        let text = warning(path).await.to_string();
+        assert!(text.contains("QUORATE_APP_HEALTH_URL"), "{path}: {text}");
+    }
+    assert!(warning("/v1/elections/other").await.is_null());
+
+    let mut events = TcpStream::connect(sidecar.address).await.unwrap();
+    let request = b"GET /v1/elections/e/events HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    events.write_all(request).await.unwrap();
+    until("it leads", || leads(&sidecar)).await;
+    for path in ["/", "/v1/elections/e"] {
+        assert!(warning(path).await.is_null(), "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_health_check_revokes_and_a_successful_one_campaigns_again() {
     let server = Container::start().await;
     let hooks = Hooks::default();

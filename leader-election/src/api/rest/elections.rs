@@ -103,10 +103,14 @@ async fn get(
                 "wait_ms: the parameter requires after_revision; pass the revision of the last response",
             ));
         }
+        let warning = api.warning(&election);
         let answer = api
             .read_election(&caller, election, query.candidate)
             .await?;
-        return Ok(Json(answer.into()));
+        return Ok(Json(Election {
+            warning,
+            ..answer.into()
+        }));
     };
     let wait_ms = query.wait_ms.unwrap_or(WAIT_MS_DEFAULT);
     check::wait_ms(wait_ms)?;
@@ -221,7 +225,7 @@ struct TransferIn {
 }
 
 /// Transfers leadership: the leader drains and confirms, and the successor follows.
-#[utoipa::path(post, path = "/v1/elections/{election}/transfer", tag = "administration",
+#[utoipa::path(post, path = "/v1/elections/{election}/transfer", tag = "administration", operation_id = "transfer_leadership",
     params(("election" = Name, Path)), request_body = TransferIn,
     responses((status = 200, body = TransferStarted)))]
 async fn transfer(

@@ -163,6 +163,11 @@ impl AppMonitor {
         self.is_proven.subscribe()
     }
 
+    /// Whether an open event stream is the only possible proof.
+    pub(super) fn needs_stream(&self) -> bool {
+        self.streams.is_some()
+    }
+
     /// Whether the sidecar is shutting down, or the application has exited.
     pub(super) fn is_ending(&self) -> bool {
         matches!(

@@ -4,16 +4,41 @@
 //! leader for a limited time. So the sidecar gives up the leadership only when the application has confirmed that it has
 //! stopped, has exited, or has no such time left.
 
-use super::app_monitor::AppMonitor;
+use super::app_monitor::{AppLiveness, AppMonitor};
 use crate::election::Election;
 use crate::planted::{self, Bug};
 use quorate_core::retry::Backoff;
 use quorate_core::types::Name;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// The application gets at least this time to respond when it is asked to drain.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
+
+/// The time that an application has to open its event stream, before the log says that the proof is missing.
+const STREAM_WAIT: Duration = Duration::from_secs(5);
+
+/// Calls `report` once for each time that the application stays without a proof for [`STREAM_WAIT`].
+pub(super) async fn report_missing_proof(
+    mut liveness: watch::Receiver<AppLiveness>,
+    report: impl Fn(),
+) {
+    loop {
+        let is_unproven = *liveness.borrow_and_update() == AppLiveness::Unproven;
+        if is_unproven {
+            match timeout(STREAM_WAIT, liveness.changed()).await {
+                Ok(Ok(())) => continue,
+                Ok(Err(_closed)) => return,
+                Err(_elapsed) => report(),
+            }
+        }
+        if liveness.changed().await.is_err() {
+            return;
+        }
+    }
+}
 
 /// Campaigns repeatedly. The future must not be dropped before the sessions of the handle have ended, because that would give up
 /// a leadership on which the application may still rely.
@@ -62,5 +87,35 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
             // The cluster may still show this candidate as the leader, so the candidacy must end.
             drop(candidacy.take());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// An application that opens its stream soon, or reconnects, causes no warning.
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_time_without_a_proof_is_reported() {
+        let (liveness, watched) = watch::channel(AppLiveness::Unproven);
+        let reports = Cell::new(0);
+        let application = async {
+            for (state, time, expected) in [
+                (AppLiveness::Unproven, STREAM_WAIT / 2, 0),
+                (AppLiveness::Proven, STREAM_WAIT * 3, 0),
+                (AppLiveness::Unproven, STREAM_WAIT * 3, 1),
+                (AppLiveness::Proven, STREAM_WAIT, 1),
+                (AppLiveness::Unproven, STREAM_WAIT * 3, 2),
+                (AppLiveness::Stopping, STREAM_WAIT * 3, 2),
+            ] {
+                liveness.send_replace(state);
+                tokio::time::sleep(time).await;
+                assert_eq!(reports.get(), expected, "{state:?}");
+            }
+            drop(liveness);
+        };
+        let report = || reports.set(reports.get() + 1);
+        tokio::join!(application, report_missing_proof(watched, report));
     }
 }

@@ -14,6 +14,7 @@ mod simulated;
 mod tests;
 
 use super::name;
+use crate::api::missing_proof::{MISSING_PROOF, UnwatchedCampaign};
 use crate::api::{Api, grpc};
 use crate::client::Client;
 use crate::election::{Election, SessionManager};
@@ -70,6 +71,12 @@ impl Sidecar {
     fn campaign(&self, election: Name, candidate: Name, ttl: Duration) {
         let SidecarService { sessions, app } = &*self.service;
         let handle = Election::with_sessions(Arc::clone(sessions), candidate).ttl(ttl);
+        if app.needs_stream() {
+            let election = election.clone();
+            let warn = move || tracing::warn!(%election, "{MISSING_PROOF}");
+            let report = auto_campaign::report_missing_proof(app.liveness(), warn);
+            tokio::spawn(self.background.clone().run_until_cancelled_owned(report));
+        }
         let run = auto_campaign::run(handle, election, Arc::clone(app));
         tokio::spawn(self.background.clone().run_until_cancelled_owned(run));
     }
@@ -101,8 +108,14 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
         None if !settings.is_set("session_ttl_ms") => store::TTL,
         _ => settings.session_ttl_ms.duration(),
     };
+    let unwatched = election.clone().filter(|_| app.needs_stream());
+    let unwatched = unwatched.map(|election| UnwatchedCampaign {
+        election,
+        is_proven: app.is_proven(),
+    });
     let sidecar = Sidecar::start(backend, app, candidate.clone(), starting.drain.clone());
-    let (api, mut router) = (&sidecar.api, sidecar.api.router()?);
+    let api = &sidecar.api.clone().with_unwatched(unwatched);
+    let mut router = api.router()?;
     if let Some(election) = election {
         let Some(candidate) = candidate else {
             return Err(Failure::config(
