@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-images test-languages test-python test-chart test-publish test-archives compat-programs compat-rust check-dependencies e2e-cluster
-E2E_STEPS := e2e-metrics e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-languages-long test-python-long test-publish-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-images test-languages test-clients test-python test-chart test-publish test-archives compat-programs compat-rust check-dependencies e2e-cluster
+E2E_STEPS := e2e-metrics e2e-start e2e-containers e2e-kubernetes
+FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-languages-long test-clients-long test-python-long test-publish-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -32,8 +32,11 @@ CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }
 NEEDS = for program in $1; do tools/find-program.sh $$program > /dev/null; done
-USE_FFMPEG := ffmpeg=$$(tools/find-program.sh ffmpeg); [ "$$ffmpeg" -ef "$$(command -v ffmpeg)" ] || PATH=$${ffmpeg%/*}:$$PATH
+USE = for program in $1; do found=$$(tools/find-program.sh $$program); [ "$$found" -ef "$$(command -v $$program)" ] || PATH=$${found%/*}:$$PATH; done
+USE_FFMPEG := $(call USE,ffmpeg)
 TEST_BATCH := PYTHONPATH=tests/upgrade examples/transcode/tests/batch.py
+VERSION := $(shell sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
+TEST_START = $(call NEEDS,python3 setpriv docker-compose); $(call USE,node); PYTHONPATH=tests/upgrade tests/compose/start.py $(BIN) --compose "$$(tools/find-program.sh docker-compose)"
 LACKS = { echo '$1 is missing; run make setup FULL=1' >&2; exit 116; }
 NEEDS_CLUSTER := $(call NEEDS,kubelet catatonit conntrack)
 # The scripts that build the images of the examples would install these programs.
@@ -171,14 +174,21 @@ test-images test-images-long: test-build-all
 	PYTHONPATH=tests/upgrade tests/pipelines/containers.py $(BIN)/quorate $(if $(ENGINE),--engine $(ENGINE)) $(if $(filter %-long,$@),--long)
 
 test-languages test-languages-long: test-build-all
-	$(call NEEDS,python3 node go)
-	for program in node go; do PATH=$$(dirname "$$(tools/find-program.sh $$program)"):$$PATH; done
+	$(call NEEDS,python3)
+	$(call USE,node go)
 	export PYTHONPATH=tests/upgrade
 	tests/languages/test_endpoint.py $(BIN)/quorate
 	tests/languages/test_examples.py $(BIN)/quorate node $(if $(filter %-long,$@),go)
 	cd examples/go
 	test -z "$$(gofmt -l .)"
 	go vet ./...
+
+test-clients: test-build-all
+	$(call NEEDS,python3)
+	QUORATE=$(BIN)/quorate python3 -B -m unittest discover --quiet --start-directory tests/clients
+
+test-clients-long: test-build-all
+	tools/check-clients.sh $(BIN)/quorate
 
 test-python test-python-long: test-build-all
 	FULL=$(if $(filter %-long,$@),1) tools/check-python-package.sh $(BIN)/quorate $(abspath $(TARGET))/python
@@ -218,6 +228,11 @@ e2e-cluster: test-build-all
 	$(BUILD_TEST_IMAGES) work-queue
 	sync
 	$(BIN)/e2e --only faults
+	$(TEST_START) --short quorate/work-queue:$(VERSION)
+
+e2e-start: test-build-all
+	$(NEEDS_DOCKER)
+	$(TEST_START)
 
 e2e-images: test-build-all
 	$(NEEDS_DOCKER)

@@ -39,6 +39,7 @@ need 'the Python packages of the tests' tools/lint-python.sh --install
 need cargo-deny tools/install-cargo-tool.sh cargo-deny "$(realpath -m "$target")/tools/cargo-deny"
 need 'a running Docker' docker version
 need docker-compose tools/install-compose.sh
+need 'a current docker-compose (from micromamba)' tools/install-conda.sh docker-compose docker-compose=5.5.1
 
 if [ "$*" = full ]; then
     need Chromium tools/install-debian.sh chromedriver chromium chromium-driver fonts-liberation
@@ -51,6 +52,7 @@ if [ "$*" = full ]; then
     ! tests/kube/cluster check 2> /dev/null || need 'the packages of the test cluster' tests/kube/cluster install
     need Meilisearch tools/install-conda.sh meilisearch meilisearch=1.5.1
     need 'Datasette and the client of Meilisearch' tools/install-venv.sh "$target/leaves" tests/leaves/requirements.txt
+    need 'the generators and compilers of clients' tools/check-clients.sh --install
     need schemathesis tools/install-venv.sh "$target/schemathesis" tests/openapi/requirements.txt
     need Prometheus tools/unpack-debian-program.sh prometheus prometheus
     need 'the Python packages for the metrics' tools/install-venv.sh "$target/observability/venv" tests/observability/requirements.txt
