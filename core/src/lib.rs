@@ -58,7 +58,7 @@ pub use net::{client, grpc_channel};
 pub use net::{dns, greeting, grpc_status, grpc_timeout, token};
 pub use pure::{codec, error, hash, lease, machine, metrics, table, text, types};
 #[doc(hidden)]
-pub use pure::{legacy, pressure, value};
+pub use pure::{json_decoder, legacy, pressure, value};
 pub use request::{access, budget, key, retry, sequence, service};
 
 pub use error::{Code, Error};

@@ -20,9 +20,16 @@ CHANGES = {
         ("openapi.json", '"page_size"', '"size"', "query:page_size: is missing"),
         ("openapi.json", '"201"', '"202"', "POST /v1/batches 201: is missing"),
         ("openapi.json", '"application/problem+json"', '"text/plain"', "4XX application/problem+json: is missing"),
+        ("openapi.json", 'NewJob"', 'JobSpec"', None),
+        ("openapi.json", 'NewItem"', 'ItemSpec"', "schema NewItem: is missing"),
+        ("openapi.json", '"operationId": "transfer"', '"operationId": "transfer_leadership"', "/v1/cluster/transfer"),
+        ("openapi.json", '"default": "fifo"', '"title": "fifo"', None),
+        ("openapi.json", '"default": 30000,', '"title": "30000",', ".lease_ms: lost the default 30000"),
         ("openapi.json", '"paths": {', '"paths": {"/v1/new": {"get": {"responses": {}}},', None),
     ],
     ".proto files": [
+        (PROTO, "service Queues {", 'option go_package = "new"; service Queues {', None),
+        (PROTO, "service Queues {", 'option csharp_namespace = "New"; service Queues {', "csharp_namespace"),
         (PROTO, GET_QUEUE, "", 'RPC "GetQueue"'),
         (PROTO, "string queue = 1;", "string queue = 901;", 'field "1" with name "queue"'),
         (PROTO, "message GetQueueRequest {", "message GetQueueRequest { string new = 900;", None),
@@ -82,6 +89,7 @@ CHANGES = {
 }
 
 TEXT, NUMBER = {"type": "string"}, {"type": "integer"}
+LIST = {"type": "array", "items": TEXT}
 
 
 def record(*required, **fields):
@@ -116,6 +124,8 @@ SCHEMAS = [
     (TEXT | {"enum": ["a", "b"]}, TEXT | {"enum": ["a"]}, True, True),
     (TEXT | {"enum": ["a"]}, TEXT | {"enum": ["a", "b"]}, False, False),
     ({"type": "array", "items": TEXT}, {"type": "array", "items": NUMBER}, True, True),
+    ({"oneOf": [LIST, TEXT]}, {"if": {"type": "array"}, "then": LIST, "else": TEXT}, False, False),
+    ({"oneOf": [LIST, TEXT]}, {"if": {"type": "array"}, "then": LIST, "else": NUMBER}, True, True),
     ({"oneOf": [tagged("a")]}, {"oneOf": [tagged("b"), tagged("a")]}, False, False),
     ({"oneOf": [tagged("a", x=TEXT), tagged("b")]}, {"oneOf": [tagged("a"), tagged("b", x=TEXT)]}, True, True),
     (record(next={"$ref": "#/schema"}), record(next={"$ref": "#/schema"}, a=TEXT), False, False),

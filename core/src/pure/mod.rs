@@ -4,6 +4,8 @@ pub mod codec;
 pub mod error;
 pub mod hash;
 mod hint;
+#[doc(hidden)]
+pub mod json_decoder;
 pub mod lease;
 #[doc(hidden)]
 pub mod legacy;

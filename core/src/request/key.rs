@@ -20,7 +20,7 @@ pub const REQUEST_HASH_KEY: &str = "quorate-request-hash";
 pub const STREAM_KEY: &str = "quorate-stream";
 
 /// The maximum length of an `Idempotency-Key`, which is enough for a few UUIDs.
-const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
+pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
 /// The times for which a cluster can store an idempotency key, in seconds. The last one is that of a plain key.
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! The common parts of all APIs: the sender of a request, the key that makes a retry safe, and descriptions of the API.
 
 use super::extract::{Json, OptionalJson, Raw};
-use super::problem;
+use super::{openapi, problem};
 use crate::clock;
 use crate::connections::{Connection, budget_of};
 use crate::error::Error;
@@ -29,8 +29,10 @@ use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
 use utoipa::OpenApi as _;
+use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
+use utoipa::openapi::schema::{ObjectBuilder, Type};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
-use utoipa::openapi::{OpenApi, RefOr};
+use utoipa::openapi::{OpenApi, RefOr, Required};
 
 /// The part of a gRPC timeout that is reserved for the transfer of the response.
 const ERROR_TRANSFER_MAX: Duration = Duration::from_millis(100);
@@ -226,13 +228,45 @@ pub fn openapi_json<S: Clone + Send + Sync + 'static>(
             responses.insert("5XX".to_owned(), failed.into());
         }
     }
-    let text = document.to_json().map_err(|error| {
+    let mut document = serde_json::to_value(document).map_err(|error| {
         let detail = format!("the OpenAPI document cannot be encoded: {error}");
         Error::internal(detail)
     })?;
+    openapi::adapt_to_generators(&mut document);
+    let text = document.to_string();
     Ok(get(async move || {
         ([(CONTENT_TYPE, "application/json")], text.clone()).into_response()
     }))
+}
+
+/// Declares the header `Idempotency-Key`, and the `related` ones, for each operation that is no `GET`. `except` has the IDs of
+/// those for which no response is stored.
+#[doc(hidden)]
+pub fn declare_idempotency_key(document: &mut OpenApi, related: &[Parameter], except: &[&str]) {
+    let schema = ObjectBuilder::new()
+        .schema_type(Type::String)
+        .min_length(Some(1))
+        .max_length(Some(key::IDEMPOTENCY_KEY_BYTES_MAX));
+    let key = ParameterBuilder::new()
+        .name("Idempotency-Key")
+        .parameter_in(ParameterIn::Header)
+        .required(Required::False)
+        .description(Some(
+            "Makes a retry safe: a request with the same key and content returns the stored response. Use a UUID, for example.",
+        ))
+        .schema(Some(schema))
+        .build();
+    for path in document.paths.paths.values_mut() {
+        let operations = [&mut path.put, &mut path.post, &mut path.delete];
+        for operation in operations.into_iter().flatten() {
+            if except.contains(&operation.operation_id.as_deref().unwrap_or_default()) {
+                continue;
+            }
+            let parameters = operation.parameters.get_or_insert_default();
+            parameters.push(key.clone().into());
+            parameters.extend(related.iter().cloned().map(Into::into));
+        }
+    }
 }
 
 /// Describes the credentials of a client. The settings of a server decide whether it needs none, one of them, or both.

@@ -58,6 +58,7 @@ impl Api {
             .merge(query::routes())
             .split_for_parts();
         openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
+        schema::flatten_alternatives(openapi.components.get_or_insert_default());
         Ok(routes
             .route("/openapi.json", openapi_json(openapi)?)
             .route("/", any(query::route))

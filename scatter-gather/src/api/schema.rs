@@ -3,6 +3,34 @@
 use crate::definition::PolicyOptions;
 use crate::merge::MergeSpec;
 use utoipa::ToSchema;
+use utoipa::openapi::{Components, RefOr, Schema};
+
+/// Rewrites the alternatives of each `oneOf`, so that a generated TypeScript client compiles. It can refer neither to an enum
+/// nor to another `oneOf` there, and it lacks the import for a reference that has a description.
+pub(super) fn flatten_alternatives(components: &mut Components) {
+    let schemas = components.schemas.clone();
+    let flatten = |alternative: RefOr<Schema>| {
+        let RefOr::Ref(mut reference) = alternative else {
+            return vec![alternative];
+        };
+        let name = reference.ref_location.rsplit('/').next();
+        match name.and_then(|name| schemas.get(name)) {
+            Some(RefOr::T(Schema::OneOf(inner))) => inner.items.clone(),
+            Some(names @ RefOr::T(Schema::Object(object))) if object.enum_values.is_some() => {
+                vec![names.clone()]
+            }
+            _ => {
+                reference.description.clear();
+                vec![RefOr::Ref(reference)]
+            }
+        }
+    };
+    for schema in components.schemas.values_mut() {
+        if let RefOr::T(Schema::OneOf(one_of)) = schema {
+            one_of.items = one_of.items.drain(..).flat_map(flatten).collect();
+        }
+    }
+}
 
 /// `"all"`, `"deadline"`, or minimums and stops that combine.
 #[derive(ToSchema)]

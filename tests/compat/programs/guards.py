@@ -6,7 +6,7 @@ from pathlib import Path
 
 import facts
 
-from . import chart, commands, openapi, sources, tables
+from . import chart, commands, exceptions, openapi, sources, tables
 
 Guard = Callable[[Path, Path], list[str]]
 
@@ -19,6 +19,8 @@ def listed(file: str, read: Callable[[str], facts.Facts]) -> Guard:
 def documents(released: Path, current: Path) -> list[str]:
     """Compares the OpenAPI documents."""
     old, new = (json.loads((snapshot / "openapi.json").read_text()) for snapshot in (released, current))
+    for title, document in [*old.items(), *new.items()]:
+        exceptions.apply(title, document)
     return [f"{title}: {line}" for title in old for line in openapi.breaks(old[title], new.get(title, {"paths": {}}))]
 
 

@@ -16,6 +16,9 @@ def breaks(released: Json, current: Json) -> Iterator[str]:
     """Returns one line for each change of a document that breaks a client of the release."""
     requests = Comparison(released, current, is_request=True)
     responses = Comparison(released, current, is_request=False)
+    # Generated clients have a type for each name.
+    old_names, new_names = (it.get("components", {}).get("schemas", {}).keys() for it in (released, current))
+    yield from (f"schema {name}: is missing" for name in sorted(old_names - new_names))
     for path, operations in released["paths"].items():
         for method in filter(operations.__contains__, METHODS):
             route = f"{method.upper()} {path}"
@@ -56,6 +59,8 @@ def resolve(document: Json, node: Json) -> Json:
 def alternatives(document: Json, schema: Json) -> list[Json]:
     """Splits a schema into alternatives that have at most one type, and no `allOf`, `oneOf` or `anyOf`."""
     schema = resolve(document, schema)
+    if schema.get("if") == {"type": "array"} and {"then", "else"} <= schema.keys():
+        return alternatives(document, schema["then"]) + alternatives(document, schema["else"])
     found = [{key: value for key, value in schema.items() if key not in ("allOf", "oneOf", "anyOf")}]
     if isinstance(schema.get("type"), list):
         found = [{"type": type} if type == "null" else found[0] | {"type": type} for type in schema["type"]]

@@ -7,13 +7,16 @@ from pathlib import Path
 
 import griffe
 
+from .exceptions import ADDED_OPTION
+
 
 def proto_breaks(released: Path, current: Path) -> list[str]:
     """Compares two directories of `.proto` files by buf's strictest rules, which also protect generated code."""
     config = '{"version": "v2", "breaking": {"use": ["FILE"]}}'
     command = ["buf", "breaking", "--config", config, "--against", str(released.resolve())]
     done = subprocess.run(command, cwd=current, capture_output=True, text=True, check=False)
-    return ((done.stdout + done.stderr).splitlines() or ["buf has failed"]) if done.returncode else []
+    found = ((done.stdout + done.stderr).splitlines() or ["buf has failed"]) if done.returncode else []
+    return [line for line in found if not ADDED_OPTION.search(line)]
 
 
 def write_stubs(sources: Path, stubs: Path) -> None:

@@ -62,8 +62,8 @@ pub(crate) fn read_bytes(
             let text: Box<str> = json.into();
             Ok((Bytes::from(String::from(text)), true))
         }
-        (None, Some(Base64(bytes))) => Ok((bytes, false)),
-        (Some(_), Some(_)) => bail!(
+        (json, Some(Base64(bytes))) if is_unset(json.as_deref()) => Ok((bytes, false)),
+        (_, Some(_)) => bail!(
             InvalidArgument,
             "{field}, {field}_base64: both fields are present; send only one of them"
         ),
@@ -72,6 +72,11 @@ pub(crate) fn read_bytes(
             "{field}: the field is missing; send any JSON value, or {field}_base64"
         ),
     }
+}
+
+/// Returns whether a field for any JSON value is absent or `null`. Next to a field that excludes it, both mean the same.
+pub(crate) fn is_unset(json: Option<&RawValue>) -> bool {
+    json.is_none_or(|json| json.get() == "null")
 }
 
 /// Deserializes a field that is present as `Some`, so that JSON `null` is a value and does not mean that the field is absent.

@@ -1,7 +1,6 @@
 //! Instants as RFC 3339.
 
 use quorate_core::types::LogTime;
-use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 use time::OffsetDateTime;
@@ -16,14 +15,30 @@ pub(crate) struct Instant(pub(crate) LogTime);
 
 impl<'de> Deserialize<'de> for Instant {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = Cow::<'de, str>::deserialize(deserializer)?;
-        let instant = OffsetDateTime::parse(&text, &Rfc3339).ok();
-        let ms = instant.map(|instant| instant.unix_timestamp_nanos().div_euclid(1_000_000));
-        let ms = ms.ok_or_else(|| {
-            D::Error::custom(format!("the value is not a time; {}", remedy(&text)))
-        })?;
-        Ok(Self(LogTime(u64::try_from(ms).unwrap_or(0))))
+        parse(&Cow::<'de, str>::deserialize(deserializer)?).map(Self::of)
     }
+}
+
+impl Instant {
+    fn of(time: OffsetDateTime) -> Self {
+        let ms = time.unix_timestamp_nanos().div_euclid(1_000_000);
+        Self(LogTime(u64::try_from(ms).unwrap_or(0)))
+    }
+}
+
+/// Deserializes an optional instant. Go writes an unset time as the start of the year 1, which is in the year 0 in some time
+/// zones. Both years count as absent.
+pub(super) fn optional<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Instant>, D::Error> {
+    let text = Option::<Cow<'de, str>>::deserialize(deserializer)?;
+    let time = text.as_deref().map(parse::<D::Error>).transpose()?;
+    Ok(time.filter(|time| time.year() > 1).map(Instant::of))
+}
+
+fn parse<E: serde::de::Error>(text: &str) -> Result<OffsetDateTime, E> {
+    OffsetDateTime::parse(text, &Rfc3339)
+        .map_err(|_| E::custom(format!("the value is not a time; {}", remedy(text))))
 }
 
 /// Returns the correction for a text that is not RFC 3339. `date +%FT%T%z` omits the colon, and many libraries the offset.

@@ -1,10 +1,11 @@
 //! The fields of a new job, and the requests of REST that add their own fields to them.
 
-use super::data::{Base64, present, read_bytes, to_fields};
-use super::instant::Instant;
+use super::data::{Base64, is_unset, present, read_bytes, to_fields};
+use super::instant::{self, Instant};
 use crate::check::within;
 use crate::machine::{
-    BatchId, Blob, Dedupe, Dependency, JobRules, NewJob, OnDeadDependency, ResourcesIn, Sharing,
+    BatchId, Blob, Dedupe, DedupeUntil, Dependency, JobRules, NewJob, OnDeadDependency,
+    ResourcesIn, Sharing,
 };
 #[cfg(feature = "server")]
 use bytes::Bytes;
@@ -12,7 +13,8 @@ use quorate_core::error::Error;
 #[cfg(feature = "server")]
 use quorate_core::types::Name;
 use quorate_core::types::integer;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,6 +50,26 @@ impl DependencyIn {
     }
 }
 
+/// Deserializes `dedupe` as a struct, because clients have one with both fields, and send the unused field as `null`.
+fn dedupe<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Dedupe>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Fields {
+        until: Option<DedupeUntil>,
+        #[serde(default, deserialize_with = "integer")]
+        window_ms: Option<u64>,
+    }
+    let Some(fields) = Option::<Fields>::deserialize(deserializer)? else {
+        return Ok(None);
+    };
+    match (fields.until, fields.window_ms) {
+        (Some(until), None) => Ok(Some(Dedupe::Until(until))),
+        (None, Some(window_ms)) => Ok(Some(Dedupe::WindowMs(window_ms))),
+        (None, None) => Ok(None),
+        (Some(_), Some(_)) => Err(D::Error::custom("send only one of `until`, `window_ms`")),
+    }
+}
+
 /// Declares a struct with the fields of a job and additional ones. Serde cannot combine `flatten` with
 /// `deny_unknown_fields`.
 macro_rules! jobs {
@@ -74,14 +96,18 @@ macro_rules! jobs {
             #[cfg_attr(feature = "server", schema(maximum = 15))]
             priority: Option<u8>,
             /// Earliest time at which the job can be leased.
+            #[serde(default, deserialize_with = "instant::optional")]
             not_before: Option<Instant>,
             /// The job is dead unless its first attempt begins before this time.
+            #[serde(default, deserialize_with = "instant::optional")]
             deadline: Option<Instant>,
             /// The job is blocked until all of these jobs and batches are completed.
             #[serde(default)]
             #[cfg_attr(feature = "server", schema(max_items = 64))]
             depends_on: Vec<DependencyIn>,
             /// How long `dedupe_key` applies. By default, it applies while the job is stored.
+            #[serde(default, deserialize_with = "dedupe")]
+            #[cfg_attr(feature = "server", schema(value_type = Dedupe, required = false))]
             dedupe: Option<Dedupe>,
             /// Enqueuing another job with this key returns the ID of the first.
             #[cfg_attr(feature = "server", schema(value_type = Option<String>, min_length = 1, max_length = 1024))]
@@ -167,7 +193,7 @@ macro_rules! jobs {
 jobs! {
     /// A job as it is enqueued.
     #[derive(Serialize)]
-    JobIn as NewJob {}
+    JobIn as JobSpec {}
 }
 
 #[cfg(feature = "server")]
@@ -175,7 +201,6 @@ jobs! {
     /// One job, or several jobs that are enqueued atomically.
     Enqueue as EnqueueRequest {
         /// Several jobs. Excludes all other fields.
-        #[serde(default, deserialize_with = "present")]
         #[schema(nullable = false, min_items = 1, max_items = 1000)]
         jobs: Option<Vec<JobIn>>,
     }
@@ -226,7 +251,7 @@ impl JobIn {
     /// Returns the job with these fields and a payload that is given separately.
     pub(super) fn with_payload(mut self, payload: Option<Box<RawValue>>) -> Result<NewJob, Error> {
         ensure!(
-            self.payload.is_none(),
+            is_unset(self.payload.as_deref()),
             InvalidArgument,
             "options.payload: leave it out; the payload is the second argument"
         );
@@ -238,12 +263,16 @@ impl JobIn {
 #[cfg(feature = "server")]
 impl Enqueue {
     pub(crate) fn into_jobs(mut self) -> Result<Vec<NewJob>, Error> {
+        let has_payload = !is_unset(self.payload.as_deref()) || self.payload_base64.is_some();
+        // A generated Java client sends an empty list next to the fields of a single job.
+        if has_payload || !self.inputs.is_empty() {
+            self.jobs.take_if(|jobs| jobs.is_empty());
+        }
         let Some(jobs) = self.jobs.take() else {
             return Ok(vec![self.into_job()?]);
         };
         // No other field may be set next to `jobs`. With an empty payload as a placeholder, the request must equal the default
         // job.
-        let has_payload = self.payload.is_some() || self.payload_base64.is_some();
         self.payload_base64 = Some(Base64(Bytes::new()));
         ensure!(
             !has_payload && self.into_job()? == NewJob::default(),

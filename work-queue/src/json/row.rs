@@ -4,6 +4,7 @@ use super::job::JobIn;
 use crate::check;
 use crate::machine::Command;
 use quorate_core::error::Error;
+use quorate_core::json_decoder;
 use quorate_core::machine::InboxRow;
 use quorate_core::types::Name;
 use serde_json::value::RawValue;
@@ -26,8 +27,8 @@ pub(crate) fn command_of_row(row: &InboxRow, level: u16) -> Result<Command, Erro
         InvalidArgument,
         r#"options: write them as an object, such as {{"priority":1}}"#
     );
-    let options: JobIn = serde_json::from_str(options).map_err(|error| {
-        let path = error_path(options);
+    let options: JobIn = json_decoder::decode(options.as_bytes())?.map_err(|error| {
+        let path = json_decoder::error_path::<JobIn>(options.as_bytes());
         invalid(
             &path.map_or("options".to_owned(), |path| format!("options.{path}")),
             &error,
@@ -40,9 +41,28 @@ pub(crate) fn command_of_row(row: &InboxRow, level: u16) -> Result<Command, Erro
     Ok(command)
 }
 
-/// Returns the path of the option at which decoding fails. It is determined only after a failure, because it needs allocations.
-fn error_path(options: &str) -> Option<String> {
-    let mut reader = serde_json::Deserializer::from_str(options);
-    let error = serde_path_to_error::deserialize::<_, JobIn>(&mut reader).err()?;
-    Some(error.path().to_string()).filter(|path| path != ".")
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::QueueStateMachine;
+    use quorate_core::machine::StateMachine as _;
+
+    fn command(options: &str) -> Result<Command, Error> {
+        let row = InboxRow {
+            queue: "q".to_owned(),
+            payload: Some("null".to_owned()),
+            options: Some(options.to_owned()),
+            ..InboxRow::default()
+        };
+        command_of_row(&row, QueueStateMachine::LEVEL)
+    }
+
+    #[test]
+    fn null_options_and_the_zero_time_of_go_are_absent() {
+        let unset = r#"{"payload": null, "labels": null, "inputs": null, "depends_on": null, "requires": null,
+            "idempotent": null, "deadline": "0001-01-01T00:00:00Z"}"#;
+        assert_eq!(command(unset).unwrap(), command("{}").unwrap());
+        let error = command(r#"{"labels": null, "priority": "high"}"#).unwrap_err();
+        assert!(error.detail.starts_with("options.priority: "), "{error}");
+    }
 }

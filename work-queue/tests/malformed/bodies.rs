@@ -43,7 +43,7 @@ async fn bodies() {
             (
                 "POST",
                 jobs,
-                r#"{"payload":1,"jobs":null}"#,
+                r#"{"payload":1,"jobs":[{"payload":2}]}"#,
                 400,
                 invalid,
                 "jobs",

@@ -7,8 +7,8 @@
 use crate::connections::budget_of;
 use crate::encoding::{self, BYTE_ORDER_MARK};
 use crate::error::{Code, Error};
-use crate::runtime::{backpressure, json_decoder};
-use crate::text;
+use crate::runtime::backpressure;
+use crate::{json_decoder, text};
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use bytes::{Bytes, BytesMut};
@@ -62,7 +62,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     }
 }
 
-/// An optional JSON body. An empty one is `T::default()`.
+/// An optional JSON body. An empty one is `T::default()`, and so is `null`.
 #[derive(Clone, Debug)]
 pub struct OptionalJson<T>(pub T);
 
@@ -75,7 +75,7 @@ impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for OptionalJ
         if !body.is_empty() || parts.headers.contains_key(CONTENT_TYPE) {
             check_json(&parts.headers)?;
         }
-        if body.is_empty() {
+        if body.is_empty() || body.trim_ascii() == b"null" {
             return Ok(Self(T::default()));
         }
         parse(body).map(Self)
@@ -339,6 +339,34 @@ mod tests {
             json(br#"{"jobs":[{"priority":1,"payload":{ "b" : 1.0, "a":2 }}]}"#).unwrap();
         let payload = jobs.jobs[0].payload.as_ref().unwrap();
         assert_eq!(payload.get(), r#"{ "b" : 1.0, "a":2 }"#);
+    }
+
+    #[test]
+    fn a_null_field_is_absent_but_null_in_data_is_a_value() {
+        #[derive(Debug, Default, Deserialize, PartialEq)]
+        #[serde(default, deny_unknown_fields)]
+        struct Request {
+            flag: bool,
+            parts: Vec<Request>,
+            labels: std::collections::BTreeMap<String, String>,
+            other: serde_json::Value,
+        }
+        let read = |text: &str| json::<Request>(text.as_bytes());
+        let nulls = "{\"flag\" :\n null,\"parts\":[{\"labels\":null}],\"labels\":null}";
+        assert_eq!(read(nulls), read(r#"{"parts":[{}]}"#));
+        let other = read(r#"{"other":{"flag":null,"list":[{"a":null}]}}"#);
+        let expected = serde_json::json!({"flag": null, "list": [{"a": null}]});
+        assert_eq!(other.unwrap().other, expected);
+        for refused in [
+            r#"{"labels":{"a":null}}"#,
+            r#"{"parts":[null]}"#,
+            r#"{"flag":nullx}"#,
+            r#"{"flag":"null"}"#,
+        ] {
+            assert!(read(refused).is_err(), "{refused}");
+        }
+        assert!(refusal(r#"{"jobs":null}"#).contains("missing field `jobs`"));
+        assert!(refusal(r#"{"a":null,"jobs":[{"priority":""}]}"#).starts_with("jobs[0].priority"));
     }
 
     #[test]

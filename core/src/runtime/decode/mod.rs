@@ -1,5 +1,4 @@
 //! Decodes requests within a limit on memory.
 
 pub mod extract;
-pub(super) mod json_decoder;
 pub(super) mod protobuf_limit;

@@ -16,7 +16,7 @@ use crate::machine::{Command, Done};
 use crate::service::RequestContext;
 use axum::{Json, Router};
 use quorate_core::error::Error;
-use quorate_core::runtime::api::openapi_json;
+use quorate_core::runtime::api::{declare_idempotency_key, openapi_json};
 use utoipa::OpenApi as _;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -46,6 +46,8 @@ pub(super) fn router(api: Api) -> Result<Router, Error> {
         .merge(elections::routes())
         .merge(events::routes())
         .split_for_parts();
+    let without_key = ["check_token", "renew", "renew_session"];
+    declare_idempotency_key(&mut openapi, &[], &without_key);
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
     openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
     #[cfg(feature = "next-level")]

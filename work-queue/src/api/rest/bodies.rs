@@ -14,16 +14,11 @@ use crate::wire::{Wire, read};
 use quorate_core::access::Role;
 use quorate_core::error::{Code, Error};
 use quorate_core::types::{Name, integer};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};
-
-/// Reads a flag that may be absent, but not null.
-fn stated<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
-    bool::deserialize(deserializer).map(Some)
-}
 
 /// Returns the filter in a body or a query string. All of them have the same members.
 macro_rules! job_filter {
@@ -120,7 +115,7 @@ bodies! {
     }
 
     /// The definition of a schedule.
-    #[schema(as = NewSchedule)]
+    #[schema(as = ScheduleSpec)]
     ScheduleIn {
         /// Five fields, or six with the seconds first, or a name such as `@daily`.
         #[schema(min_length = 1, max_length = 1024)] cron: String,
@@ -134,10 +129,11 @@ bodies! {
         /// The action of a tick while the previous job is not final. Default `allow`.
         #[serde(default)] overlap: Overlap,
         /// There are no ticks while the schedule is paused. Without this field, a paused schedule stays paused.
-        #[serde(default, deserialize_with = "stated")] #[schema(nullable = false)] paused: Option<bool>,
+        paused: Option<bool>,
     }
 
     /// A batch to create.
+    #[schema(as = BatchSpec)]
     NewBatch {
         /// Queue of its jobs.
         queue: Name,
@@ -164,7 +160,7 @@ bodies! {
     }
 
     /// A run to start.
-    #[schema(as = NewRun)]
+    #[schema(as = RunSpec)]
     StartRun {
         /// Starting a run with the same key and the same items returns the first one, unless that was cancelled.
         #[schema(min_length = 1, max_length = 1024)] key: Option<String>,

@@ -23,9 +23,10 @@ pub use json::{
 use super::Api;
 use axum::Router;
 use quorate_core::error::Error;
-use quorate_core::runtime::api::openapi_json;
-use utoipa::openapi::path::{ParameterBuilder, ParameterIn};
-use utoipa::openapi::schema::{ArrayItems, Schema};
+use quorate_core::key::KEY_LIFETIMES_S;
+use quorate_core::runtime::api::{declare_idempotency_key, openapi_json};
+use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
+use utoipa::openapi::schema::{ArrayItems, ObjectBuilder, Schema, Type};
 use utoipa::openapi::{Components, OpenApi, Ref, RefOr, Required, ResponseBuilder};
 use utoipa::{OpenApi as _, PartialSchema as _};
 
@@ -53,6 +54,17 @@ use utoipa::{OpenApi as _, PartialSchema as _};
     )
 )]
 struct Head;
+
+/// The operations that store no response for an `Idempotency-Key`, although they are no `GET`.
+const WITHOUT_KEY: [&str; 7] = [
+    "clean_pipeline",
+    "collect_blobs",
+    "heartbeat",
+    "prepare_upload",
+    "progress",
+    "put",
+    "wait_for_work",
+];
 
 /// Returns the OpenAPI document of the queue and its cluster.
 fn openapi() -> OpenApi {
@@ -101,10 +113,49 @@ fn openapi() -> OpenApi {
             responses.insert("204".to_owned(), empty.into());
         }
     }
+    declare_idempotency_key(&mut openapi, &[key_ttl()], &WITHOUT_KEY);
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
     openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
-    inline_schemas(openapi.components.get_or_insert_default());
+    let components = openapi.components.get_or_insert_default();
+    remove_default_of_max_bytes(components);
+    make_dedupe_nullable(components);
+    inline_schemas(components);
     openapi
+}
+
+/// Describes the header `Idempotency-Key-Ttl`.
+fn key_ttl() -> Parameter {
+    let [.., longest_s] = KEY_LIFETIMES_S;
+    let schema = ObjectBuilder::new()
+        .schema_type(Type::Integer)
+        .minimum(Some(1))
+        .maximum(Some(longest_s));
+    ParameterBuilder::new()
+        .name("Idempotency-Key-Ttl")
+        .parameter_in(ParameterIn::Header)
+        .required(Required::False)
+        .description(Some(
+            "The seconds for which the request may be retried with its `Idempotency-Key`. The default is the maximum.",
+        ))
+        .schema(Some(schema))
+        .build()
+}
+
+/// The default of `max_bytes` depends on the cluster. A generated client would send the one in the document as a quota.
+fn remove_default_of_max_bytes(components: &mut Components) {
+    if let Some(RefOr::T(Schema::Object(settings))) = components.schemas.get_mut("QueueSettings")
+        && let Some(RefOr::T(Schema::Object(max_bytes))) = settings.properties.get_mut("max_bytes")
+    {
+        max_bytes.default = None;
+    }
+}
+
+/// A generated Java client reads `null` for a `oneOf` only if that is one of its own alternatives.
+fn make_dedupe_nullable(components: &mut Components) {
+    if let Some(RefOr::T(Schema::OneOf(dedupe))) = components.schemas.get_mut("Dedupe") {
+        let null = ObjectBuilder::new().schema_type(Type::Null);
+        dedupe.items.push(null.into());
+    }
 }
 
 /// Inlines each schema that an `allOf` refers to, without its `additionalProperties`. A part that forbids additional properties

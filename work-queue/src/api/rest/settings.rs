@@ -26,7 +26,8 @@ impl<S: Send + Sync> FromRequest<S> for Lenient<Settings> {
 
 impl<'de> Deserialize<'de> for Lenient<Settings> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(SettingsVisitor).map(Self)
+        // The settings are fields. In a map, `null` would be a value.
+        deserializer.deserialize_any(SettingsVisitor).map(Self)
     }
 }
 

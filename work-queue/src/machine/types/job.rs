@@ -211,11 +211,7 @@ pub struct Settings {
     #[serde(default = "Settings::unset_max_bytes", deserialize_with = "integer")]
     #[cfg_attr(
         feature = "server",
-        schema(
-            default = 268_435_456,
-            minimum = 1,
-            maximum = 9_007_199_254_740_992_u64
-        )
+        schema(minimum = 1, maximum = 9_007_199_254_740_992_u64)
     )]
     pub max_bytes: u64,
     /// How long final jobs are kept, at least 10000. Default one day, with which `dead_retention_ms` applies to dead jobs.
