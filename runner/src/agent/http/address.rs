@@ -21,7 +21,7 @@ pub(super) struct Address {
 impl Address {
     pub(super) fn parse(url: &str) -> Result<Self, StartError> {
         let bad = |why: &str| StartError::Endpoint {
-            url: url.to_owned(),
+            url: without_secrets(url),
             why: why.to_owned(),
         };
         let uri: Uri = url.parse().map_err(|_| bad("it is not a URL"))?;
@@ -67,6 +67,14 @@ impl fmt::Display for Address {
         let scheme = self.uri.scheme_str().unwrap_or_default();
         write!(f, "{scheme}://{}{}", self.authority, self.uri.path())
     }
+}
+
+/// Removes what can be credentials or a query from a text that is no valid URL.
+fn without_secrets(url: &str) -> String {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
+    let from_host = rest.rsplit('@').next().unwrap_or_default();
+    let until_query = from_host.split('?').next().unwrap_or_default();
+    format!("{scheme}{until_query}")
 }
 
 /// Returns the header of RFC 7617 for `USER:PASSWORD` from a URL.
@@ -120,5 +128,12 @@ mod tests {
         ] {
             assert!(Address::parse(url).is_err(), "{url}");
         }
+        let error = Address::parse("https://me:secret@a:80800/x?code=secret")
+            .err()
+            .unwrap();
+        assert!(
+            error.to_string().contains("\"https://a:80800/x\""),
+            "{error}"
+        );
     }
 }

@@ -8,7 +8,9 @@ use crate::agent::process::Variables;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
+};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{Blob, Failure, Lease};
@@ -42,6 +44,8 @@ impl Endpoint {
         let request = Request::post(self.address.target())
             .header(HOST, &self.address.authority)
             .header(CONTENT_TYPE, content_type)
+            // hyper omits this header for an empty body, which some servers reject with 411.
+            .header(CONTENT_LENGTH, body.len())
             .header("work-lease-id", lease.id.to_string());
         let mut request = request.body(Full::new(body)).map_err(cannot_create)?;
         let headers = request.headers_mut();

@@ -24,6 +24,7 @@ async fn read_request(stream: &mut TcpStream) -> bool {
             return false;
         }
     }
+    assert!(String::from_utf8_lossy(&request).contains("content-length: 0\r\n"));
     true
 }
 
