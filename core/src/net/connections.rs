@@ -5,23 +5,28 @@
 //!
 //! A listener that has reached its limit closes an existing connection to make room for a new one. It prefers an unauthorized
 //! connection, and otherwise takes one without a request in progress. Within each group, it chooses from the address with the
-//! most connections. Idle clients therefore cannot keep others out.
+//! most connections. Idle clients therefore cannot keep others out. The listener of an API spares new connections (see `grace`).
+//! If none can be closed, the new one waits, and those behind it stay in the queue of the kernel.
 
 #![cfg_attr(
     not(all(feature = "replica", feature = "server")),
     allow(dead_code, reason = "each kind of listener uses a part")
 )]
 
+mod grace;
+
 use crate::budget::{Account, Budget, Charge};
 use crate::lock;
 use crate::types::Principal;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use std::collections::HashMap;
+use futures::{FutureExt as _, StreamExt as _};
+use grace::Grace;
+use std::collections::{BinaryHeap, HashMap};
+use std::mem::MaybeUninit;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
@@ -55,6 +60,9 @@ pub(crate) const MEMORY_SHARE: u64 = 16;
 
 /// The pause after a failed accept, for example without free file descriptors, where an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The interval at which a waiting connection looks for room. There is no notification when another one becomes idle.
+const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The length of the queue of new connections, which is the default limit of the kernel. With the usual 128, a burst fills the
 /// queue, and the next client waits a second before it tries again.
@@ -104,6 +112,10 @@ pub(crate) struct Connections {
     max: usize,
     open: Mutex<Vec<Arc<Connection>>>,
     ended: Notify,
+    /// `None` if new connections are never spared. It is locked after `open`.
+    grace: Option<Mutex<Grace>>,
+    /// Whether connections are waiting for room.
+    is_crowded: AtomicBool,
     bytes: AtomicUsize,
     bytes_max: usize,
     /// The memory of all [`Buffer`]s. It has its own limit, because it would otherwise make the listener reject large requests
@@ -118,6 +130,7 @@ pub(crate) struct Connection {
     listener: Arc<Connections>,
     source: IpAddr,
     accepted: Instant,
+    socket: OnceLock<Weak<TcpStream>>,
     authorized: AtomicBool,
     /// The principals of the tokens that the client has used on this connection.
     principals: Mutex<Vec<Principal>>,
@@ -137,12 +150,29 @@ pub(crate) struct Connection {
 impl Connections {
     /// Creates the state of a listener that allows at most `max` connections, and at most `memory_bytes` of memory for them.
     pub(crate) fn new(name: &'static str, max: usize, memory_bytes: u64) -> Arc<Self> {
+        Self::create(name, max, memory_bytes, None)
+    }
+
+    /// Like [`Self::new`], for a listener whose clients may open more than `max` connections at once. Probes and replicas do not,
+    /// and must never wait for strangers.
+    pub(crate) fn with_grace(name: &'static str, max: usize, memory_bytes: u64) -> Arc<Self> {
+        Self::create(name, max, memory_bytes, Some(Grace::default()))
+    }
+
+    fn create(
+        name: &'static str,
+        max: usize,
+        memory_bytes: u64,
+        grace: Option<Grace>,
+    ) -> Arc<Self> {
         let share = usize::try_from(memory_bytes).unwrap_or(usize::MAX);
         Arc::new(Self {
             name,
             max,
             open: Mutex::default(),
             ended: Notify::new(),
+            grace: grace.map(Mutex::new),
+            is_crowded: AtomicBool::new(false),
             bytes: AtomicUsize::new(0),
             bytes_max: BYTES_MAX.min(share),
             buffers: AtomicUsize::new(0),
@@ -156,7 +186,7 @@ impl Connections {
         listener: &TcpListener,
     ) -> (TcpStream, ConnectionSlot) {
         let (stream, from) = loop {
-            match listener.accept().await {
+            match self.next_in_queue(listener).await {
                 Ok(accepted) => break accepted,
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, listener = self.name, %error, "cannot accept a connection");
@@ -174,31 +204,43 @@ impl Connections {
             if let Some(slot) = self.admit(from.ip()) {
                 return (stream, slot);
             }
-            // The wait has a timeout, because there is no notification when a connection becomes idle.
-            let _ = timeout(IDLE_AFTER, self.ended.notified()).await;
+            self.is_crowded.store(true, Ordering::Relaxed);
+            let _ = timeout(ROOM_INTERVAL, self.ended.notified()).await;
         }
+    }
+
+    /// Takes the next connection from the queue of the kernel, and notices when that queue is empty.
+    async fn next_in_queue(
+        &self,
+        listener: &TcpListener,
+    ) -> std::io::Result<(TcpStream, SocketAddr)> {
+        if let Some(accepted) = listener.accept().now_or_never() {
+            return accepted;
+        }
+        self.is_crowded.store(false, Ordering::Relaxed);
+        listener.accept().await
     }
 
     /// Adds a connection, and closes another one to make room if necessary. Returns `None` if all connections are in use.
     pub(crate) fn admit(self: &Arc<Self>, from: IpAddr) -> Option<ConnectionSlot> {
         let mut open = lock(&self.open);
+        let now = Instant::now();
         if open.len() >= self.max {
-            let mut per_source = HashMap::new();
-            for connection in &*open {
-                *per_source.entry(connection.source).or_insert(0) += 1;
-            }
-            let idle = (0..open.len()).filter_map(|at| {
-                let (authorized, idle) = open[at].idle()?;
-                Some((!authorized, per_source[&open[at].source], idle, at))
-            });
-            let (.., at) = idle.max()?;
+            let grace = self.grace.as_ref();
+            let spared = grace.map_or(Duration::ZERO, |grace| lock(grace).duration(now));
+            let Some(at) = least_important(&open, spared) else {
+                if let Some(grace) = grace {
+                    lock(grace).record_wait(now);
+                }
+                return None;
+            };
             self.close(&mut open, at, "connections");
         }
-        let now = Instant::now();
         let connection = Arc::new(Connection {
             listener: Arc::clone(self),
             source: source(from),
             accepted: now,
+            socket: OnceLock::new(),
             authorized: AtomicBool::new(false),
             principals: Mutex::default(),
             revoked: CancellationToken::new(),
@@ -270,6 +312,27 @@ impl Connections {
     }
 }
 
+/// Returns the index of the connection that is closed for a new one. Unauthorized connections are spared for `grace`.
+/// Unless that is zero, so are all whose request has arrived, but was not read yet.
+fn least_important(open: &[Arc<Connection>], grace: Duration) -> Option<usize> {
+    let mut per_source = HashMap::new();
+    for connection in open {
+        *per_source.entry(connection.source).or_insert(0) += 1;
+    }
+    let ranks = open.iter().enumerate().filter_map(|(at, connection)| {
+        let (authorized, idle) = connection.idle()?;
+        let rank = (!authorized, per_source[&connection.source], idle, at);
+        (authorized || idle >= grace).then_some(rank)
+    });
+    let mut ranks: BinaryHeap<_> = ranks.collect();
+    loop {
+        let (.., at) = ranks.pop()?;
+        if grace.is_zero() || !open[at].has_unread_data() {
+            return Some(at);
+        }
+    }
+}
+
 /// Polls a future only when it is woken. The task of a connection is polled for every message, and most of the futures that
 /// could end it are waiting.
 async fn when_woken<T>(future: impl Future<Output = T>) -> T {
@@ -312,6 +375,11 @@ impl Drop for ConnectionSlot {
         let listener = &self.0.listener;
         let mut open = lock(&listener.open);
         open.retain(|connection| !Arc::ptr_eq(connection, &self.0));
+        if let Some(grace) = &listener.grace
+            && !self.0.authorized.load(Ordering::Relaxed)
+        {
+            lock(grace).record_unauthorized(self.0.accepted, Instant::now());
+        }
         listener.report(&open);
         listener.ended.notify_one();
     }
@@ -320,7 +388,7 @@ impl Drop for ConnectionSlot {
 impl Connection {
     /// Marks the connection as authorized, which exempts it from the authorization deadline.
     pub(crate) fn authorize(&self) {
-        self.authorized.store(true, Ordering::Relaxed);
+        self.authorized.store(true, Ordering::Release);
     }
 
     /// Authorizes the connection while the token of this principal is valid.
@@ -330,6 +398,24 @@ impl Connection {
             principals.push(principal.clone());
         }
         self.authorize();
+    }
+
+    /// Lets the listener see requests that have arrived, which a busy server may not have read yet.
+    pub(crate) fn attach_socket(&self, socket: &Arc<TcpStream>) {
+        let _ = self.socket.set(Arc::downgrade(socket));
+    }
+
+    fn has_unread_data(&self) -> bool {
+        let socket = self.socket.get().and_then(Weak::upgrade);
+        socket.is_some_and(|socket| {
+            let peeked = socket2::SockRef::from(&*socket).peek(&mut [MaybeUninit::uninit()]);
+            matches!(peeked, Ok(1..))
+        })
+    }
+
+    /// Returns whether other connections are waiting for room in the listener.
+    pub(crate) fn is_listener_crowded(&self) -> bool {
+        self.listener.is_crowded.load(Ordering::Relaxed)
     }
 
     /// Returns the address of the client. With IPv6, this is its network.
@@ -361,12 +447,16 @@ impl Connection {
 
     /// Returns whether the connection is authorized, and for how long it has been idle. Returns `None` if it is in use.
     fn idle(&self) -> Option<(bool, Duration)> {
-        if !self.authorized.load(Ordering::Relaxed) {
+        // A request begins, authorizes the connection, sets `last_request` and ends. In this order of reads, it is seen whenever
+        // it runs on another thread.
+        if !self.authorized.load(Ordering::Acquire) {
             return Some((false, self.accepted.elapsed()));
         }
+        if self.requests.load(Ordering::Acquire) > 0 {
+            return None;
+        }
         let idle = lock(&self.last_request).elapsed();
-        let in_use = self.requests.load(Ordering::Relaxed) > 0 || idle < IDLE_AFTER;
-        (!in_use).then_some((true, idle))
+        (idle >= IDLE_AFTER).then_some((true, idle))
     }
 
     /// Drives a hyper connection until it ends. When `stop` is cancelled, the requests in progress may still finish. `shut_down`
@@ -382,6 +472,8 @@ impl Connection {
         let mut connection = pin!(connection);
         let unauthorized = async {
             sleep_until(self.authorization_deadline()).await;
+            // An overloaded server may not have run this task until now. It first reads a request that has arrived in time.
+            tokio::task::yield_now().await;
             if self.authorized.load(Ordering::Relaxed) {
                 std::future::pending::<()>().await;
             }
@@ -450,7 +542,7 @@ pub(crate) struct RequestInProgress(Arc<Connection>);
 impl Drop for RequestInProgress {
     fn drop(&mut self) {
         *lock(&self.0.last_request) = Instant::now();
-        self.0.requests.fetch_sub(1, Ordering::Relaxed);
+        self.0.requests.fetch_sub(1, Ordering::Release);
     }
 }
 
@@ -577,6 +669,90 @@ mod tests {
         tokio::time::advance(IDLE_AFTER).await;
         assert!(listener.admit(from("10.0.0.2")).is_some());
         assert!(!is_open(&used));
+    }
+
+    /// Fills a listener with connections that have sent nothing yet.
+    fn fill(listener: &Arc<Connections>) -> Vec<ConnectionSlot> {
+        let admit = |_| listener.admit(from("10.0.0.1")).unwrap();
+        (0..listener.max).map(admit).collect()
+    }
+
+    /// A client may open all its connections before it sends a request, again and again. A few unused ones change nothing.
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_waits_instead_of_displacing_its_own_connections() {
+        let listener = Connections::with_grace("test", 100, u64::MAX);
+        for _ in 0..5 {
+            // Nobody waits for these, as for the checks of a load balancer.
+            drop(fill(&listener));
+            tokio::time::advance(ROOM_INTERVAL).await;
+            let burst = fill(&listener);
+            tokio::time::advance(grace::GRACE / 2).await;
+            assert!(listener.admit(from("10.0.0.1")).is_none());
+            assert!(burst.iter().all(is_open));
+            for slot in &burst[2..] {
+                slot.0.authorize();
+            }
+            drop(burst);
+            tokio::time::advance(ROOM_INTERVAL).await;
+        }
+    }
+
+    /// A busy server may take long to read a request on a connection that was idle before.
+    #[tokio::test]
+    async fn a_connection_with_an_unread_request_is_not_idle() {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        let listener = Connections::with_grace("test", 1, u64::MAX);
+        let (stream, slot) = listener.accept(&socket).await;
+        let stream = Arc::new(stream);
+        slot.0.attach_socket(&stream);
+        slot.0.authorize();
+        std::io::Write::write_all(&mut client, b"G").unwrap();
+        stream.readable().await.unwrap();
+        tokio::time::pause();
+        tokio::time::advance(IDLE_AFTER).await;
+        assert!(listener.admit(from("10.0.0.2")).is_none());
+        stream.try_read(&mut [0]).unwrap();
+        assert!(listener.admit(from("10.0.0.2")).is_some());
+    }
+
+    /// The order in which a task polls its branches is random, so the test has many rounds.
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_is_read_late_still_authorizes_its_connection() {
+        let listener = Connections::new("test", 1, u64::MAX);
+        for _ in 0..64 {
+            let slot = listener.admit(from("10.0.0.1")).unwrap();
+            tokio::time::advance(2 * AUTHORIZATION_MAX).await;
+            let serving = async {
+                slot.0.authorize();
+                sleep(2 * CLOSE_MAX).await;
+                Ok(())
+            };
+            let stop = CancellationToken::new();
+            let shut_down = |_: Pin<&mut _>| panic!("the connection is shut down");
+            slot.0.drive(serving, &stop, shut_down).await;
+        }
+    }
+
+    /// Strangers delay others once in a period, whether they keep their connections or replace them before the grace ends.
+    #[tokio::test(start_paused = true)]
+    async fn connections_that_waste_their_grace_suspend_it() {
+        let listener = Connections::with_grace("test", 100, u64::MAX);
+        let kept = fill(&listener);
+        assert!(listener.admit(from("10.0.0.2")).is_none());
+        tokio::time::advance(grace::GRACE).await;
+        assert!(listener.admit(from("10.0.0.2")).is_some());
+        drop(kept);
+        let replaced = fill(&listener);
+        assert!(listener.admit(from("10.0.0.2")).is_some());
+        drop(replaced);
+
+        tokio::time::advance(grace::PERIOD).await;
+        let brief = fill(&listener);
+        assert!(listener.admit(from("10.0.0.2")).is_none());
+        drop(brief);
+        let _replaced = fill(&listener);
+        assert!(listener.admit(from("10.0.0.2")).is_some());
     }
 
     /// The connection with the most data is closed when all together exceed the limit.

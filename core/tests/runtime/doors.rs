@@ -222,6 +222,51 @@ async fn idle_connections_do_not_keep_others_out() {
 }
 
 #[tokio::test]
+async fn each_request_of_a_burst_gets_its_response() {
+    // Like `Promise.all` in Node, the client opens more connections than the limit before it writes to any.
+    let running = launch_ready(settings(&[("QUORATE_MAX_CONNECTIONS", "8")])).await;
+    let mut burst = Vec::new();
+    for _ in 0..40 {
+        burst.push(open(running.api, "").await);
+    }
+    // The listener gets time to accept them.
+    assert_eq!(get_from(running.ops, "/livez").await.status, 200);
+    let request = b"GET /whoami HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    for stream in &mut burst {
+        stream.write_all(request).await.unwrap();
+    }
+    for stream in &mut burst {
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+    }
+    assert_eq!(running.end().await, Exit::Ok);
+}
+
+#[tokio::test]
+async fn a_busy_client_gives_up_its_connection_while_another_one_waits() {
+    let running = launch_ready(settings(&[("QUORATE_MAX_CONNECTIONS", "1")])).await;
+    let request = "GET /whoami HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let mut busy = open(running.api, "").await;
+    let mut is_kept_alive = async || {
+        busy.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        while !response.contains("anonymous") {
+            response.push(busy.read_u8().await.unwrap().into());
+        }
+        !response.contains("connection: close")
+    };
+    assert!(is_kept_alive().await);
+    let mut waiting = open(running.api, request).await;
+    let closed = async { while is_kept_alive().await {} };
+    tokio::time::timeout(HANG, closed).await.unwrap();
+    let mut status = [0; 12];
+    waiting.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    assert_eq!(running.end().await, Exit::Ok);
+}
+
+#[tokio::test]
 async fn a_client_that_closes_its_side_gets_its_response() {
     // The client has sent its request and then closes its side of the connection. A request that waits returns at once.
     let mut running = launch(settings(&[]), ClusterInfo::default());

@@ -17,7 +17,8 @@ use crate::tls::listener::ListenerTls;
 use axum::Router;
 use axum::body::Body;
 use futures::future::Either as EitherFuture;
-use http::Request;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -115,6 +116,10 @@ impl Server {
         }
     }
 
+    fn is_api(&self) -> bool {
+        self.name == "api"
+    }
+
     /// Runs on a separate thread, so that probes get a response while all other threads are busy.
     ///
     /// # Errors
@@ -143,7 +148,11 @@ impl Server {
     /// Accepts connections until the graceful shutdown begins. Each connection has a separate task, which can outlive this
     /// function.
     pub(in crate::runtime) async fn run(self, listener: TcpListener) {
-        let connections = Connections::new(self.name, self.connections_max, self.memory_bytes);
+        let connections = if self.is_api() {
+            Connections::with_grace(self.name, self.connections_max, self.memory_bytes)
+        } else {
+            Connections::new(self.name, self.connections_max, self.memory_bytes)
+        };
         let (ingress, open) = (Arc::clone(&self.ingress), Arc::clone(&connections));
         let revocations = async move { ingress.enforce_revocations(&open).await };
         tokio::spawn(self.drain.clone().run_until_cancelled_owned(revocations));
@@ -153,6 +162,7 @@ impl Server {
         };
         while let Some((stream, slot)) = accept().await {
             let socket = Socket(Arc::new(stream));
+            slot.0.attach_socket(&socket.0);
             let serving = serve_connection(self.clone(), socket.clone(), Arc::clone(&slot.0));
             let (abort, connection) = (self.abort.clone(), Arc::clone(&slot.0));
             let stop = async move {
@@ -178,7 +188,8 @@ async fn client_gone(socket: &Socket, connection: &Connection) {
 }
 
 async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connection>) {
-    let (ingress, drain, is_api) = (server.ingress, server.drain, server.name == "api");
+    let is_api = server.is_api();
+    let (ingress, drain) = (server.ingress, server.drain);
     // A socket that rejects the option is about to fail.
     let keepalive = socket2::TcpKeepalive::new().with_time(TCP_KEEPALIVE);
     let _ = socket2::SockRef::from(&*socket.0).set_tcp_keepalive(&keepalive);
@@ -211,6 +222,8 @@ async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connec
     let requested = Arc::clone(&connection);
     let service = service_fn(move |mut request: Request<Incoming>| {
         let (ingress, connection) = (Arc::clone(&ingress), Arc::clone(&requested));
+        // This precedes the authorization, after which the connection would look idle if it was accepted long ago.
+        let in_progress = connection.begin_request();
         request.extensions_mut().insert(Arc::clone(&connection));
         let grpc = problem::is_grpc(request.headers());
         let mut observer = is_api.then(|| RequestObserver::new(&request)).flatten();
@@ -221,9 +234,9 @@ async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connec
         let admitted = admitted.map(|request| (count_head(&connection, &request), request));
         // The future is boxed, so that its memory is freed as soon as there is a response, even if the client does not read it.
         let respond = Box::pin(async move {
-            let response = match admitted {
+            let mut response = match admitted {
                 Ok((head, request)) => {
-                    let _in_progress = connection.begin_request();
+                    let _in_progress = in_progress;
                     let request = request.map(Body::new);
                     // tonic decodes a request whatever its content type is.
                     let path = request.uri().path();
@@ -250,6 +263,12 @@ async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connec
                 }
                 Err(error) => problem::reject(grpc, error),
             };
+            // Busy clients would otherwise keep their connections for good, while others wait. A client that is told of the end
+            // also sends no further request that could be lost.
+            if !http2 && connection.is_listener_crowded() {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(CONNECTION, close);
+            }
             let is_grpc = problem::is_grpc(response.headers());
             Ok::<_, Infallible>(response.map(|body| ResponseBody::new(connection, body, is_grpc)))
         });
