@@ -12,7 +12,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(4);
 
 /// The number of connections that may waste their grace in one [`PERIOD`]. Browsers and load balancers open a few that they
 /// never use.
-const WASTED_MAX: u32 = 16;
+pub(super) const WASTED_MAX: u32 = 16;
 
 /// The time after which wasted grace is forgotten. Strangers can make the listener wait only once in this time.
 pub(super) const PERIOD: Duration = Duration::from_secs(60);

@@ -12,6 +12,7 @@ use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
 };
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+use quorate_core::token::BearerToken;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{Blob, Failure, Lease};
 use serde::Serialize;
@@ -49,7 +50,7 @@ impl Endpoint {
             .header("work-lease-id", lease.id.to_string());
         let mut request = request.body(Full::new(body)).map_err(cannot_create)?;
         let headers = request.headers_mut();
-        let token = self.token.as_ref().map(|token| token.authorization());
+        let token = self.token.as_ref().map(BearerToken::authorization);
         if let Some(credentials) = token.or_else(|| self.address.credentials.clone()) {
             headers.insert(AUTHORIZATION, credentials);
         }
