@@ -1,7 +1,7 @@
 # One durable node of the work queue, and a worker for the Node application in examples/node, which compresses files:
 #
 #   docker compose up --build
-#   docker compose run --rm quorate submit files --glob 'in/*' --batch --watch
+#   docker compose run --rm quorate submit files --glob 'in/**/*' --batch --watch
 #
 # docs/getting-started.md continues from here. deploy/compose has clusters of three nodes with TLS, and the other patterns.
 

@@ -157,9 +157,13 @@ pub(crate) struct AttemptDir {
 }
 
 impl AttemptDir {
+    pub(super) fn name_for(lease: &Lease) -> String {
+        format!("{}-{}", lease.job, lease.id)
+    }
+
     /// Creates the directory with these scripts, and writes the payload.
     pub(super) fn create(agent: &AgentDir, lease: &Lease, scripts: &[Script]) -> io::Result<Self> {
-        let name = format!("{}-{}", lease.job, lease.id);
+        let name = Self::name_for(lease);
         let dir = agent.dir.create_dir(&name)?;
         let mut created = Self {
             path: agent.path.join(&name),

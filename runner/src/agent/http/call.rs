@@ -25,6 +25,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// The longest time for which a slot waits for the response to a stopped request. The application may hang.
 const ABANDONED_MAX: Duration = Duration::from_secs(300);
 
+/// The statuses that say more about the route or its login than about the job.
+const REFUSALS: [u16; 5] = [401, 403, 404, 405, 408];
+const ROUTE_REMEDY: &str = "check the path and --http-token-file";
+
 /// The request of one attempt. Dropping it closes the connection.
 pub(super) struct Call<'a> {
     endpoint: &'a Endpoint,
@@ -63,12 +67,21 @@ impl<'a> Call<'a> {
             Ok(response) => response,
             Err(error) => return Err(self.no_response(&error).await),
         };
-        endpoint.note_status(response.status());
-        if response.status().is_success() {
+        let status = response.status();
+        if status.is_success() {
+            endpoint.note_response(status, None);
             return Ok(response);
         }
-        let failure = response::rejected(response).await;
+        let mut failure = response::rejected(response).await;
         self.finish();
+        let mut remedy = REFUSALS
+            .contains(&status.as_u16())
+            .then(|| ROUTE_REMEDY.to_owned());
+        if let Some(sharing) = endpoint.sharing_remedy(self.lease, &failure) {
+            failure.error = format!("{}; {sharing}", failure.error).into();
+            remedy = Some(sharing);
+        }
+        endpoint.note_response(status, remedy);
         Err(failure.into())
     }
 

@@ -10,8 +10,7 @@ use crate::agent::stage;
 use crate::agent::workdir::{AttemptDir, EMIT, ROUTE};
 use futures::FutureExt as _;
 use hyper::body::Incoming;
-use quorate_work_queue::machine::{Failure, Settlement, StageKind};
-use std::os::unix::ffi::OsStrExt as _;
+use quorate_work_queue::machine::{Failure, Lease, Settlement, StageKind};
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 
@@ -67,10 +66,7 @@ impl Endpoint {
                 call.stop().await;
                 attempt.save_last_checkpoint(&mut checkpoints).await;
                 return match unfinished {
-                    Some(Err(error)) if !context.is_cancelled() => {
-                        let settled = error.settle(context).await;
-                        settled.inspect_err(|failure| self.warn_if_not_shared(failure, dir))
-                    }
+                    Some(Err(error)) if !context.is_cancelled() => error.settle(context).await,
                     _ => Ok(Settlement::Release),
                 };
             }
@@ -109,22 +105,19 @@ impl Endpoint {
         body
     }
 
-    /// Explains the usual reason why an application cannot open the files of its first job.
-    fn warn_if_not_shared(&self, failure: &Failure, dir: &AttemptDir) {
+    /// Returns the remedy if an error response says that the application cannot open a path in the directory of its attempt.
+    pub(super) fn sharing_remedy(&self, lease: &Lease, failure: &Failure) -> Option<String> {
         let text = failure.log_tail.to_lowercase();
-        let path = String::from_utf8_lossy(dir.path().as_os_str().as_bytes());
-        if failure.log_tail.contains(&*path)
-            && ACCESS_ERRORS.iter().any(|error| text.contains(error))
-        {
-            self.files_warning.call_once(|| {
-                let uid = self.config.user.as_ref().map(|user| user.uid);
-                tracing::warn!(
-                    "the application cannot open a file of its job; it needs {} at the same path, and the user ID {}",
-                    self.config.work_dir.display(),
-                    uid.unwrap_or_else(|| rustix::process::geteuid().as_raw()),
-                );
-            });
+        let is_access_error = ACCESS_ERRORS.iter().any(|error| text.contains(error));
+        if !is_access_error || !text.contains(&AttemptDir::name_for(lease)) {
+            return None;
         }
+        let uid = self.config.user.as_ref().map(|user| user.uid);
+        Some(format!(
+            "check that the application has {} at the same path, and runs as user {}",
+            self.config.work_dir.display(),
+            uid.unwrap_or_else(|| rustix::process::geteuid().as_raw()),
+        ))
     }
 }
 

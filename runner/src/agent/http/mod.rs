@@ -141,14 +141,17 @@ impl Endpoint {
         }
     }
 
-    fn note_status(&self, status: StatusCode) {
-        let (address, backs_off) = (&self.address, !self.config.endpoint.no_backoff);
-        let change = lock(&self.throttle).responded(status, backs_off, Instant::now());
+    /// Notes a response. It has a remedy if its cause is probably the configuration, and not the job.
+    fn note_response(&self, status: StatusCode, remedy: Option<String>) {
+        let address = &self.address;
+        let is_refusal = remedy.is_some() && !self.config.endpoint.no_backoff;
+        let change = lock(&self.throttle).responded(is_refusal, Instant::now());
         match change {
             Some(DelayChange::Grown(delay)) => tracing::warn!(
-                "{address} has refused at least {REFUSALS_MAX} jobs in a row, the last one with {status}, and they are dead; the worker \
-                 takes one job in {} s; check the path and --http-token-file, or add --http-no-backoff if the jobs are at fault",
-                delay.as_secs()
+                "{address} has refused at least {REFUSALS_MAX} jobs in a row, the last one with {status}; the worker takes one job in \
+                 {} s; {}, or add --http-no-backoff if the jobs are at fault",
+                delay.as_secs(),
+                remedy.unwrap_or_default(),
             ),
             Some(DelayChange::Ended) => {
                 tracing::info!("{address} has returned {status}; the worker uses all slots again");

@@ -3,14 +3,11 @@
 //! There are three reasons for fewer jobs than slots: the port is closed, the endpoint refuses each job, or it may still run
 //! requests that the worker has stopped.
 
-use hyper::StatusCode;
 use quorate_work_queue::machine::JobId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The statuses that say more about the route or its login than about the job.
-const REFUSALS: [u16; 5] = [401, 403, 404, 405, 408];
 /// The number of refusals in a row after which the delays begin.
 pub(super) const REFUSALS_MAX: u32 = 10;
 const DELAY_FIRST: Duration = Duration::from_secs(1);
@@ -111,15 +108,10 @@ impl Throttle {
         true
     }
 
-    /// Notes the status of a response. Without `backs_off`, refusals cause no delay.
-    pub(super) fn responded(
-        &mut self,
-        status: StatusCode,
-        backs_off: bool,
-        now: Instant,
-    ) -> Option<DelayChange> {
+    /// Notes a response. A *refusal* is one whose cause is probably the configuration, and not the job.
+    pub(super) fn responded(&mut self, is_refusal: bool, now: Instant) -> Option<DelayChange> {
         self.rests.clear();
-        if !backs_off || !REFUSALS.contains(&status.as_u16()) {
+        if !is_refusal {
             self.refusals = 0;
             return self.delay.take().map(|_| DelayChange::Ended);
         }
@@ -151,35 +143,25 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    fn respond(throttle: &mut Throttle, status: u16, now: Instant) -> Option<DelayChange> {
-        throttle.responded(StatusCode::from_u16(status).unwrap(), true, now)
-    }
-
     #[test]
     fn ten_refusals_in_a_row_cause_delays_that_grow_to_30_s() {
         let (mut throttle, mut now) = (Throttle::default(), Instant::now());
-        for status in [
-            [404; 9],
-            [400; 9],
-            [401, 403, 404, 405, 408, 401, 403, 404, 405],
-        ]
-        .concat()
-        {
-            assert_eq!(respond(&mut throttle, status, now), None);
+        for is_refusal in [[true; 9], [false; 9], [true; 9]].concat() {
+            assert_eq!(throttle.responded(is_refusal, now), None);
             assert_eq!(throttle.usable_slots(4, now), 4);
         }
         for delay in [1, 2, 4, 8, 16, 30, 30].map(Duration::from_secs) {
             assert_eq!(
-                respond(&mut throttle, 404, now),
+                throttle.responded(true, now),
                 Some(DelayChange::Grown(delay))
             );
-            assert_eq!(respond(&mut throttle, 404, now), None, "it was in flight");
+            assert_eq!(throttle.responded(true, now), None, "it was in flight");
             assert_eq!(throttle.usable_slots(4, now + delay / 2), 0);
             now += delay;
             assert_eq!(throttle.usable_slots(4, now), 1);
         }
-        assert_eq!(respond(&mut throttle, 500, now), Some(DelayChange::Ended));
-        assert_eq!(respond(&mut throttle, 404, now), None);
+        assert_eq!(throttle.responded(false, now), Some(DelayChange::Ended));
+        assert_eq!(throttle.responded(true, now), None);
         assert_eq!(throttle.usable_slots(4, now), 4);
     }
 
@@ -209,7 +191,7 @@ mod tests {
         let (mut throttle, grace) = (Throttle::default(), Duration::from_secs(5));
         let rests = [0, 0, 1, 0, 0, 0, 0].map(|slot| throttle.next_rest(slot, grace).as_secs());
         assert_eq!(rests, [5, 10, 5, 20, 40, 60, 60]);
-        respond(&mut throttle, 200, Instant::now());
+        throttle.responded(false, Instant::now());
         assert_eq!(throttle.next_rest(0, grace), grace);
     }
 }

@@ -96,6 +96,29 @@ async fn the_join_of_a_batch_has_the_results_and_files_of_its_jobs() {
     bench.finish(worker).await;
 }
 
+#[tokio::test]
+async fn a_directory_that_is_not_shared_is_named_and_slows_the_worker_down() {
+    let url = serve(async |headers: HeaderMap| {
+        let dir = path(&headers, "work-input-dir");
+        let error = format!(
+            "Error: ENOENT: no such file or directory, scandir {}",
+            dir.display()
+        );
+        (StatusCode::INTERNAL_SERVER_ERROR, error)
+    });
+    let mut bench = bench_for(url.await);
+    bench.config.endpoint.has_files = true;
+    let worker = bench.start();
+    let error = crate::failure(bench.fake.outcome(bench.fake.push("")).await).error;
+    assert!(
+        error.contains("work at the same path, and runs as user"),
+        "{error}"
+    );
+    until(|| bench.fake.lock().settled.len() >= 10).await;
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    assert!(bench.finish(worker).await.failed < 16);
+}
+
 /// The stages of the pipeline below, by their paths.
 async fn stage(uri: Uri, headers: HeaderMap, body: String) -> Response {
     if !headers.contains_key("work-input-dir") {

@@ -64,9 +64,16 @@ async fn a_list_that_a_server_would_reject_is_left_out() {
 #[tokio::test]
 async fn a_wrong_path_does_not_kill_the_backlog() {
     for (no_backoff, jobs) in [(false, 100), (true, 60)] {
-        let status = Arc::new(Mutex::new(StatusCode::NOT_FOUND));
-        let shared = Arc::clone(&status);
-        let mut bench = bench_for(serve(async move || *shared.lock().unwrap()).await);
+        let is_corrected = Arc::new(Mutex::new(false));
+        let shared = Arc::clone(&is_corrected);
+        let refusals = Arc::new(Mutex::new([401, 403, 404, 405, 408].into_iter().cycle()));
+        let respond = async move || {
+            if *shared.lock().unwrap() {
+                return StatusCode::OK;
+            }
+            StatusCode::from_u16(refusals.lock().unwrap().next().unwrap()).unwrap()
+        };
+        let mut bench = bench_for(serve(respond).await);
         bench.config.slots = 4;
         bench.config.endpoint.no_backoff = no_backoff;
         for _ in 0..jobs {
@@ -87,7 +94,7 @@ async fn a_wrong_path_does_not_kill_the_backlog() {
         } else {
             until(|| dead() >= 10).await;
             tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-            *status.lock().unwrap() = StatusCode::OK;
+            *is_corrected.lock().unwrap() = true;
             until(|| dead() + count(|end| matches!(end, Settlement::Complete(_))) == jobs).await;
             assert!(dead() <= 20, "{}", dead());
         }

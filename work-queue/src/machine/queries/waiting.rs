@@ -80,7 +80,7 @@ fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waitin
             format!("the next worker of queue {name} has not requested work yet")
         }
         Some(last_request) => format!(
-            "no worker has requested work from queue {name} for {}; start one",
+            "no worker has requested work from queue {name} for {}; start one, or check the log of a running one",
             between(last_request, now)
         ),
     };
