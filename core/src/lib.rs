@@ -44,7 +44,7 @@ pub use host::system;
 pub use host::{background, clock, files, output, standalone, trace};
 #[cfg(any(feature = "replica", feature = "server"))]
 use net::connections;
-#[cfg(feature = "kubernetes")]
+#[cfg(feature = "kubernetes-base")]
 #[doc(hidden)]
 pub use net::kubernetes;
 #[doc(hidden)]

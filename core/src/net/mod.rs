@@ -10,7 +10,7 @@ pub mod greeting;
 pub mod grpc_channel;
 pub mod grpc_status;
 pub mod grpc_timeout;
-#[cfg(feature = "kubernetes")]
+#[cfg(feature = "kubernetes-base")]
 pub mod kubernetes;
 pub mod store;
 #[cfg(feature = "client")]

@@ -45,14 +45,14 @@ pub(super) fn of(
     }))
 }
 
-#[cfg(not(feature = "kubernetes"))]
+#[cfg(not(feature = "kubernetes-base"))]
 fn poll(_: &str, _: u16) -> Result<Receivers, Failure> {
     Err(Failure::config(
         "stateful_set: this build cannot read it; use the image, or build with the feature kubernetes",
     ))
 }
 
-#[cfg(feature = "kubernetes")]
+#[cfg(feature = "kubernetes-base")]
 fn poll(name: &str, port: u16) -> Result<Receivers, Failure> {
     /// It is much shorter than the pause before a pod receives SIGTERM, so all replicas know a new pod before the next one stops.
     const INTERVAL: Duration = Duration::from_secs(1);

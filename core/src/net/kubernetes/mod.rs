@@ -114,7 +114,7 @@ impl Kubernetes {
                 "{error}; run this in a pod with automountServiceAccountToken: true"
             ))
         })?;
-        Ok(Self(config.try_into()?))
+        Self::of_config(config)
     }
 
     /// Returns a client with the current context of the kubeconfig, as `kubectl` finds it, or else with the credentials of this pod.
@@ -152,6 +152,11 @@ impl Kubernetes {
         let mut config = config.await.map_err(unusable)?;
         // kube takes this from HTTPS_PROXY, whatever NO_PROXY says, and then fails without its feature for proxies.
         config.proxy_url = None;
+        Self::of_config(config)
+    }
+
+    fn of_config(config: kube::Config) -> Result<Self, ApiError> {
+        crate::tls::provider::install_default().map_err(|error| ApiError::new(error.0))?;
         Ok(Self(config.try_into()?))
     }
 

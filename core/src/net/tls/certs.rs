@@ -94,7 +94,8 @@ pub fn is_pair(cert: &[u8], key: &[u8]) -> bool {
     ) else {
         return false;
     };
-    CertifiedKey::from_der(vec![cert], key, &super::provider()).is_ok()
+    super::provider()
+        .is_ok_and(|provider| CertifiedKey::from_der(vec![cert], key, &provider).is_ok())
 }
 
 /// Signs the certificates of one cluster.
@@ -238,7 +239,7 @@ impl CertificateAuthority {
         let leaf = CertificateDer::from_pem_slice(issued.cert.as_bytes()).map_err(TlsError::new)?;
         let leaf = webpki::EndEntityCert::try_from(&leaf).map_err(TlsError::new)?;
         leaf.verify_for_usage(
-            super::provider().signature_verification_algorithms.all,
+            super::provider()?.signature_verification_algorithms.all,
             &[anchor],
             &[],
             UnixTime::now(),

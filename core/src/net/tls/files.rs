@@ -160,11 +160,11 @@ impl CertFiles {
         use rustls::server::{NoServerSessionStorage, ServerConfig, WebPkiClientVerifier};
 
         let builder =
-            ServerConfig::builder_with_provider(provider()).with_protocol_versions(versions)?;
+            ServerConfig::builder_with_provider(provider()?).with_protocol_versions(versions)?;
         let builder = match &self.ca {
             None => builder.with_no_client_auth(),
             Some(_) => builder.with_client_cert_verifier(
-                WebPkiClientVerifier::builder_with_provider(self.roots()?, provider())
+                WebPkiClientVerifier::builder_with_provider(self.roots()?, provider()?)
                     .build()
                     .map_err(TlsError::new)?,
             ),
@@ -185,7 +185,7 @@ impl CertFiles {
         verifier: Option<Arc<dyn ServerCertVerifier>>,
     ) -> Result<ClientConfig, TlsError> {
         let builder =
-            ClientConfig::builder_with_provider(provider()).with_protocol_versions(versions)?;
+            ClientConfig::builder_with_provider(provider()?).with_protocol_versions(versions)?;
         let builder = match verifier {
             None => builder.with_root_certificates(self.roots()?),
             Some(verifier) => builder
@@ -210,7 +210,7 @@ impl CertFiles {
         };
         let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
             Arc::clone(&roots),
-            provider(),
+            provider()?,
         );
         let verifier = verifier.build().map_err(TlsError::new)?;
         let mut config = self.client(rustls::DEFAULT_VERSIONS, Some(verifier))?;
@@ -234,8 +234,8 @@ impl Validity {
         let cert = webpki::EndEntityCert::try_from(cert).ok()?;
         let check = |time| {
             let usage = webpki::KeyUsage::server_auth();
-            let algorithms = provider().signature_verification_algorithms.all;
-            let checked = cert.verify_for_usage(algorithms, &[], &[], time, usage, None, None);
+            // The dates are checked before any signature, so this needs no algorithms.
+            let checked = cert.verify_for_usage(&[], &[], &[], time, usage, None, None);
             checked.err()
         };
         let always = UnixTime::since_unix_epoch(Duration::ZERO);

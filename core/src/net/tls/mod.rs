@@ -1,7 +1,7 @@
 //! TLS for every connection that leaves a host: between replicas (`peer`), of the API listener (`listener`) and to
 //! servers (`upstream`).
 //!
-//! TLS is provided by rustls with the ring provider. Certificates and keys are read only from files, so that no secret
+//! TLS is provided by rustls (see `provider`). Certificates and keys are read only from files, so that no secret
 //! appears in a command line, a variable or a log. The files are checked for changes when a connection is made, at most
 //! once a second. A rotated certificate therefore needs no restart, and a partly written file has no effect.
 //!
@@ -17,12 +17,13 @@ pub(crate) mod listener;
 mod name;
 #[cfg(feature = "replica")]
 pub(crate) mod peer;
+pub(crate) mod provider;
 pub mod upstream;
 
 pub use files::{CertFiles, Validity};
 pub use name::PeerName;
-
-use std::sync::Arc;
+#[doc(hidden)]
+pub use provider::provider;
 
 /// The reason why a certificate, a key or a connection was rejected. The text contains the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,16 +40,6 @@ impl From<rustls::Error> for TlsError {
     fn from(error: rustls::Error) -> Self {
         Self(error.to_string())
     }
-}
-
-/// Returns the provider of cryptography. It is always passed explicitly, because the process-wide default belongs to
-/// the program that links this crate.
-#[allow(
-    deprecated,
-    reason = "ring has no post-quantum algorithms, but aws-lc needs cmake to build"
-)]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Returns the certificate authorities of the host. If it has none, as in Quorate's images, returns a built-in list of the public

@@ -148,7 +148,7 @@ fn load(files: &CertFiles, node: NodeId) -> Result<Loaded, TlsError> {
     }
     let verifier = AuthorityVerifier {
         roots: files.roots()?,
-        algorithms: provider().signature_verification_algorithms,
+        algorithms: provider()?.signature_verification_algorithms,
     };
     if let Some((own, intermediates)) = chain.split_first()
         && let Err(error) = verifier.verify(own, intermediates, UnixTime::now())
@@ -266,7 +266,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let verifier = AuthorityVerifier {
             roots: peer.roots().unwrap(),
-            algorithms: provider().signature_verification_algorithms,
+            algorithms: provider().unwrap().signature_verification_algorithms,
         };
         let client = peer.client(&[version], Some(Arc::new(verifier)));
         let client = TlsConnector::from(Arc::new(client.unwrap()));

@@ -39,6 +39,7 @@ impl Config {
             let builder = builder.with_http_client(client.build()?);
             return Ok((builder.with_timeout(self.timeout).build()?, None));
         }
+        crate::tls::provider::install_default().map_err(unusable)?;
         let mut tls = ClientTlsConfig::new()
             .trust_anchors(roots.roots.clone())
             .timeout(self.timeout);

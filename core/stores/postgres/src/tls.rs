@@ -84,8 +84,7 @@ impl Tls {
 
     /// Reads the files. `must_bind` is whether the URL requires channel binding. The error names the parameter and the file.
     pub(crate) fn load(&self, must_bind: bool) -> Result<ClientConfig, String> {
-        #[allow(deprecated, reason = "aws-lc needs cmake to build")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = quorate_core::tls::provider().map_err(|error| error.to_string())?;
         let mut verifier = Verifier {
             roots: None,
             listed: Vec::new(),

@@ -12,7 +12,6 @@ use object_store::client::{
 use object_store::{ClientOptions, RetryConfig};
 use quick_xml::events::Event;
 use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -31,7 +30,7 @@ pub(super) struct Transport(reqwest::Client);
 impl Transport {
     /// Returns a client for a service at `endpoint`, which trusts these authorities.
     pub(super) fn new(roots: rustls::RootCertStore, endpoint: &str) -> Result<Self, String> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = quorate_core::tls::provider().map_err(|error| error.to_string())?;
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
