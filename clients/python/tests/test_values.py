@@ -12,7 +12,7 @@ from typing import Any, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVa
 from uuid import UUID
 
 import pydantic
-from support import QUORATE, TIMEOUT, Test
+from support import QUORATE, TIMEOUT, Test, api, until
 from typing_extensions import NotRequired
 
 import quorate
@@ -149,19 +149,34 @@ class ValuesTest(Test):
         with self.assertRaisesRegex(ValueError, "count is missing"):
             self.queue.wait(job_id, result_type=Item)
 
-    def test_a_payload_of_another_type_is_dead_at_once(self) -> None:
+    def test_a_payload_of_another_type_waits_for_a_newer_worker(self) -> None:
+        job_id = self.queue.enqueue({"count": 1}, max_attempts=1)
+        with self.worker_for(quorate.Job[Customer]):
+            until(lambda: "fullName" in self.queue.status(job_id).error)
+        self.assertEqual(self.queue.status(job_id).details["failures"], 0)
+        with self.worker_for(quorate.Job[Item]):
+            self.assertEqual(self.queue.wait(job_id, TIMEOUT), repr(Item(1)))
+
+    def test_a_payload_that_no_worker_can_read_is_dead_in_the_end(self) -> None:
+        cases = [
+            ({"count": 1, "parts": [{"count": "2"}]}, r"parts\[0\].count is of type str instead of int"),
+            ({"count": True}, "count is of type bool instead of int"),
+            (b"\xff", "not text"),
+        ]
+        ids = self.queue.enqueue_many([payload for payload, _ in cases])
+        for _ in range(15):
+            for lease in api(self.server, "POST", "/v1/queues/q/leases", {"worker": "old", "max": 3})["leases"]:
+                api(self.server, "POST", f"/v1/leases/{lease['lease_id']}/release", {})
         with self.worker_for(quorate.Job[Item | None]):
-            for payload, error in [
-                ({"count": 1, "parts": [{"count": "2"}]}, r"parts\[0\].count is of type str instead of int"),
-                ({"count": True}, "count is of type bool instead of int"),
-                (b"\xff", "not text"),
-            ]:
-                job_id = self.queue.enqueue(payload)
+            for job_id, (_, error) in zip(ids, cases, strict=True):
                 self.assertRaisesRegex(quorate.JobFailed, error, self.queue.wait, job_id, TIMEOUT)
-                self.assertEqual(self.queue.status(job_id).attempts, 1)
+                self.assertEqual(self.queue.status(job_id).attempts, 16)
             self.assertEqual(self.queue.wait(self.queue.enqueue({"count": 1, "new": 2}), TIMEOUT), repr(Item(1)))
-        with self.worker_for(quorate.Job[Customer]), self.assertRaisesRegex(quorate.JobFailed, "fullName"):
-            self.queue.wait(self.queue.enqueue({}), TIMEOUT)
+
+    def test_an_empty_payload_is_none_unless_the_type_is_text(self) -> None:
+        for kind, expected in (None, None), (Item | None, None), (str, ""), (bytes, b""):
+            with self.worker_for(quorate.Job[kind]):
+                self.assertEqual(self.queue.wait(self.queue.enqueue(b""), TIMEOUT), repr(expected))
 
     def test_postponed_annotations_can_be_aliases_and_mark_optional_keys(self) -> None:
         with self.worker_for("MailJob"):

@@ -12,7 +12,8 @@ from ._annotations import is_async, payload_reader
 from ._attempt import Attempt, Outcome
 from ._blobs import blobs_of
 from ._client import Client, log
-from ._errors import Cancelled, Dead, Retry, Unavailable
+from ._deployment import leave_to_newer_worker
+from ._errors import Cancelled, Retry, Unavailable
 from ._exceptions import cancelled_at_end, exit_if_forked, failure, outcome_of, verdict_of
 from ._hooks import Hook
 from ._io import BLOCKING, ON_LOOP
@@ -86,7 +87,8 @@ class Handler:
                 is_inline = "payload" in grant
                 payload = self._read(payload, attempt.payload_text if is_inline else lambda: to_json(payload).decode())
             except Mismatch as mismatch:
-                raise Dead(f"the payload has the wrong type: {mismatch}") from None
+                problem = f"the payload has the wrong type: {mismatch}"
+                raise leave_to_newer_worker(attempt.job_id, grant["attempt"], problem, "can read it") from None
         job: BaseJob[Any] = (AsyncJob if self.is_async else Job)(
             payload,
             id=attempt.job_id,

@@ -52,7 +52,7 @@ def reader(annotation: Any) -> Reader:
     """Returns the function for a whole payload or result. Raises `TypeError` if JSON cannot express the type.
 
     The function takes the value, and a way to get its JSON. The command line sends text that is not JSON as bytes, and
-    other text as JSON, so either can be meant as a string.
+    other text as JSON, so either can be meant as a string. For any other type, no bytes at all are `null`.
     """
     decode = decoder(annotation, {})
 
@@ -72,7 +72,7 @@ def reader(annotation: Any) -> Reader:
             return decode(line)
         except Mismatch as mismatch:
             with suppress(json.JSONDecodeError):
-                return decode(json.loads(line))
+                return decode(json.loads(line or "null"))
             raise mismatch from None
 
     return read

@@ -14,17 +14,13 @@ from django.utils import timezone
 
 from .. import Cancelled, Dead, Job, Queue, QuorateError, Retry
 from .._client import log
+from .._deployment import leave_to_newer_worker
 from .._exceptions import cancelled_at_end, exit_if_forked, original, trace_of, verdict_of
 from .._io import BLOCKING, run
 from .._large import fit_result
 from . import _jobs
 from ._tasks import InvalidTask, Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from .backends import QuorateBackend
-
-# During a deployment, an old worker can receive a new task. It returns the task with a delay that doubles up to this
-# limit, which gives the new workers about ten minutes.
-UNKNOWN_DELAY_MAX = 60
-UNKNOWN_ATTEMPTS_MAX = 16
 
 
 class Runner:
@@ -47,10 +43,8 @@ class Runner:
         except InvalidTask as error:
             raise Dead(f"{_jobs.NOT_STARTED}{error}") from error
         except _jobs.UnknownTask as error:
-            if job.attempt >= UNKNOWN_ATTEMPTS_MAX:
-                raise Dead(f"{_jobs.NOT_STARTED}{error}") from error
-            log.warning("job %s waits for a worker that has its task: %s", job.id, error)
-            raise Retry(f"{_jobs.NOT_STARTED}{error}", delay=min(2 ** (job.attempt - 1), UNKNOWN_DELAY_MAX)) from error
+            problem = f"{_jobs.NOT_STARTED}{error}"
+            raise leave_to_newer_worker(job.id, job.attempt, problem, "has its task") from error
 
     def _details(self, job: Job[Any]) -> Mapping[str, Any]:
         """Returns the job in the form of the API. A first attempt has no history, and needs no request."""
