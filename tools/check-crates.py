@@ -4,6 +4,7 @@
 usage: check-crates.py STEP [CRATE...]
 
   features   compiles without features, with each one, and with each pair; with FEATURES_PART=2/4, the second quarter of these
+  choices    checks without compiling who selects the provider of rustls and the version of k8s-openapi, and the Cargo lines of the docs
   archives   runs `cargo package` without compiling, and checks the content and the metadata
   contents   compiles the crates from the archives, and builds their documentation as docs.rs does
   readmes    runs the programs of each README in a new project, with its Cargo lines and the archives
@@ -17,12 +18,15 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import tomllib
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 CARGO = os.environ.get("CARGO", "cargo").split()
 # Only the tests and benchmarks of Quorate use these features.
 INTERNAL = {"planted-bugs", "next-level", "sim", "simulation"}
+# A feature with this suffix has the code of the one without it, but leaves its choices to the application.
+BASE = "-base"
 # Ends a program that hangs.
 PROGRAM_SECONDS_MAX = 120
 # The archives leave out the integration tests, and a project without a replica does not use the patch for raft.
@@ -31,9 +35,9 @@ EXPECTED_WARNINGS = "spurious network|ignoring test `|[Pp]atch `protobuf-build "
 failures = []
 
 
-def cargo(*args, cwd=ROOT, timeout=None, keep_going=True):
+def cargo(*args, cwd=ROOT, timeout=None, keep_going=True, env=None):
     command = [*CARGO, "--color=never", *args]
-    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=timeout)
+    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=timeout, env=os.environ | (env or {}))
     if done.returncode or re.search(rf"^warning(?!: (?:{EXPECTED_WARNINGS}))", done.stderr, re.M):
         print(done.stdout, done.stderr, sep="", flush=True)
         failures.append(f"failed in {cwd}: {' '.join(command)}")
@@ -46,8 +50,10 @@ def cargo(*args, cwd=ROOT, timeout=None, keep_going=True):
 
 WORKSPACE = json.loads(cargo("metadata", "--no-deps", "--format-version=1", keep_going=False))
 PUBLISHED = {crate["name"]: crate for crate in WORKSPACE["packages"] if crate["publish"] != []}
+REPOSITORY = PUBLISHED["quorate"]["repository"]
 TARGET = Path(WORKSPACE["target_directory"])
 UNPACKED = TARGET / "crates" / "unpacked"
+RAFT_PATCH = f"protobuf-build.path = '{ROOT}/proto/protobuf-build'\n"
 # Without debug information, the new projects share compiled dependencies with this workspace.
 os.environ.update(CARGO_TARGET_DIR=str(TARGET), CARGO_INCREMENTAL="0", CARGO_PROFILE_DEV_DEBUG="false")
 # A build fails if it needs the patch for raft and does not use it.
@@ -82,7 +88,7 @@ def write(directory, files):
 
 def patches(names, lines=""):
     """Replaces these crates and their dependencies in Quorate with the unpacked archives. Cargo warns about an unused patch, so an
-    optional dependency counts only if the Cargo lines enable it. Also adds the patch that docs/rust.md gives to applications."""
+    optional dependency counts only if the Cargo lines enable it. Returns the lines of `[patch.crates-io]`."""
     names = list(names)
     for name in names:
         crate = PUBLISHED[name]
@@ -92,8 +98,17 @@ def patches(names, lines=""):
         needed = [it for it in crate["dependencies"] if it["kind"] != "dev"]
         used = {it["name"] for it in needed if not it["optional"] or f"dep:{it['name']}" in enabled}
         names += used & PUBLISHED.keys() - set(names)
-    paths = {name: UNPACKED / name for name in names} | {"protobuf-build": ROOT / "proto/protobuf-build"}
-    return "[patch.crates-io]\n" + "".join(f"{name}.path = '{path}'\n" for name, path in paths.items())
+    return "".join(f"{name}.path = '{UNPACKED / name}'\n" for name in names)
+
+
+def with_archives(lines: str) -> str:
+    """Returns the Cargo lines of a page with the archives instead of the repository. They have the patch for raft only if the page has it."""
+    used = [crate for crate in PUBLISHED if re.search(rf"^{crate} =", lines, re.M)]
+    lines = lines.replace(f'protobuf-build = {{ git = "{REPOSITORY}" }}\n', RAFT_PATCH)
+    lines = lines.replace(f'git = "{REPOSITORY}"', 'version = "*"')
+    table = "[patch.crates-io]\n"
+    before, _, after = lines.partition(table)
+    return before + table + patches(used, lines) + after
 
 
 def code_blocks(page: Path, language: str) -> list[tuple[str, str]]:
@@ -131,13 +146,80 @@ def features(crates):
         seen = []
         for count in (0, 1, 2) if public else ():
             for chosen in itertools.combinations(public, count):
+                # The pairs of the features without the suffix have the same code.
+                if count == 2 and any(feature.endswith(BASE) for feature in chosen):
+                    continue
                 # Combinations that enable the same features are equivalent.
                 if (enabled := implied(crate, chosen)) not in seen:
                     seen.append(enabled)
                     combinations.append((len(combinations) + 1, crate["name"], chosen))
     for number, name, chosen in combinations[selected_part(len(combinations))]:
         print(f"{number} of {len(combinations)}, {name}: {' '.join(chosen) or 'no feature'}", flush=True)
-        cargo("check", "-p", name, "--no-default-features", "--features", ",".join(chosen))
+        # This takes the place of an application that selects the latest version. The feature `kubernetes` selects the oldest.
+        env = {"K8S_OPENAPI_ENABLED_VERSION": "1.37"} if chosen == ("kubernetes-base",) else {}
+        cargo("check", "-p", name, "--no-default-features", "--features", ",".join(chosen), env=env)
+
+
+def dependencies(name: str, chosen) -> dict[str, set[str]]:
+    """Returns the crates that an application gets with only these features of a crate, and the features of each."""
+    selection = ["-p", name, "--no-default-features", "--features", ",".join(chosen)]
+    tree = cargo("tree", *selection, "--edges=normal", "--prefix=none", "--format={p} [{f}]", keep_going=False)
+    return {crate: set(enabled.split(",")) for crate, enabled in re.findall(r"^(\S+) .*\[(.*)\]", tree, re.M)}
+
+
+def selections(name: str, chosen) -> set[str]:
+    """Returns the providers of rustls and the versions of k8s-openapi that these features select."""
+    tree = dependencies(name, chosen)
+    providers = tree.get("rustls", set()) & {"ring", "aws_lc_rs"}
+    return providers | {feature for feature in tree.get("k8s-openapi", ()) if feature.startswith("v1_")}
+
+
+def check_base_features(crate):
+    """The features with the suffix select nothing, and those without it select what they did in the releases."""
+    name = crate["name"]
+    public = public_features(crate)
+    selecting = {feature for feature in public if feature + BASE in public}
+    if name == "quorate-core":
+        selecting.add("ring")
+    if not selecting:
+        return
+    neutral = sorted(feature for feature in public if not implied(crate, [feature]) & selecting)
+    if selected := selections(name, neutral):
+        failures.append(f"{name}: one of {neutral} selects {sorted(selected)}; only a feature with a twin in {BASE} may do that")
+    for feature in sorted(selecting - {"ring"}):
+        expected = {"ring", "v1_33"} if feature == "kubernetes" else {"ring"}
+        if selections(name, [feature]) != expected:
+            failures.append(f"{name}: {feature} must select {sorted(expected)}, because applications rely on it")
+        enabled = crate["features"][feature]
+        if feature + BASE not in enabled or any(item.startswith("dep:") for item in enabled):
+            failures.append(f"{name}: {feature} must enable {feature}{BASE}, and get all its dependencies from there")
+
+
+def check_cargo_lines(page: str, lines: str):
+    """A block of dependencies names the repository, and has the patch if it builds raft."""
+    manifest = tomllib.loads(lines)
+    has_patch = manifest.get("patch", {}).get("crates-io", {}).get("protobuf-build") == {"git": REPOSITORY}
+    for name, line in [*manifest.get("dependencies", {}).items(), *manifest.get("dev-dependencies", {}).items()]:
+        if name not in PUBLISHED:
+            continue
+        if isinstance(line, str) or line.get("git") != REPOSITORY:
+            failures.append(f'{page}: give {name} the source git = "{REPOSITORY}"')
+            continue
+        chosen = line.get("features", [])
+        if line.get("default-features", True) and "default" in PUBLISHED[name]["features"]:
+            chosen.append("default")
+        if "raft" in dependencies(name, chosen) and not has_patch:
+            failures.append(f"{page}: {name} builds raft; add the patch of docs/rust.md to the same block")
+
+
+def choices(crates):
+    for crate in crates:
+        check_base_features(crate)
+    pages = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, capture_output=True, text=True, check=True)
+    for page in pages.stdout.splitlines():
+        for _, lines in code_blocks(ROOT / page, "toml"):
+            if "dependencies]" in lines:
+                check_cargo_lines(page, lines)
 
 
 def archives(_=None):
@@ -164,7 +246,8 @@ def archives(_=None):
 def contents(crates):
     archives()
     libraries = [name for name in PUBLISHED if name != "quorate"]
-    (UNPACKED / "Cargo.toml").write_text(f"[workspace]\nresolver = '3'\nmembers = {list(PUBLISHED)}\n{patches(libraries)}")
+    workspace = f"[workspace]\nresolver = '3'\nmembers = {list(PUBLISHED)}\n"
+    (UNPACKED / "Cargo.toml").write_text(f"{workspace}[patch.crates-io]\n{RAFT_PATCH}{patches(libraries)}")
     shutil.copy(ROOT / "Cargo.lock", UNPACKED)
     cargo("check", "--workspace", cwd=UNPACKED)
     for crate in crates:
@@ -178,8 +261,7 @@ def readmes(crates):
         lines, programs = examples(name)
         if not programs:
             continue
-        used = [crate for crate in PUBLISHED if re.search(rf"^{crate} =", lines, re.M)]
-        manifest = f"[package]\nname = 'readme-{name}'\nedition = '2024'\n{lines}[workspace]\n{patches(used, lines)}"
+        manifest = f"[package]\nname = 'readme-{name}'\nedition = '2024'\n[workspace]\n{with_archives(lines)}"
         files, runs = {"Cargo.toml": manifest.encode()}, []
         for number, (flags, text) in enumerate(programs, 1):
             program, is_test = f"{name}-{number}", "#[tokio::test" in text
@@ -199,7 +281,7 @@ def readmes(crates):
                 cargo(command, target, cwd=project, timeout=PROGRAM_SECONDS_MAX)
 
 
-STEPS = {step.__name__: step for step in (features, archives, contents, readmes)}
+STEPS = {step.__name__: step for step in (features, choices, archives, contents, readmes)}
 if len(sys.argv) < 2 or sys.argv[1] not in STEPS or set(sys.argv[2:]) - PUBLISHED.keys():
     sys.exit(__doc__)
 STEPS[sys.argv[1]]([PUBLISHED[name] for name in sys.argv[2:] or PUBLISHED])
