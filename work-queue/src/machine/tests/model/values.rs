@@ -160,7 +160,9 @@ impl Stored {
             (sum.0 + it.stored_len(), sum.1 + it.len())
         });
         let lookups = cache::lookups().filter(|_| !machine.cache.rows.is_empty());
-        let entries = lookups.filter_map(|it| plain.ask(it).unwrap().cache_entry().unwrap().entry);
+        let found = lookups.map(|it| plain.ask(it).unwrap().cache_entry().unwrap());
+        // An evicted entry has given up its files, but keeps its values.
+        let entries = found.filter_map(|it| it.entry.or(it.evicted));
         let cached: usize = entries
             .map(|it| it.result.len() + it.cache.unwrap().items.len())
             .sum();
