@@ -109,7 +109,7 @@ wide! {
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident $noun:literal $prefix:literal $pattern:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[cfg_attr(feature = "server", derive(utoipa::ToSchema), schema(value_type = String, pattern = $pattern))]
         pub struct $name(pub u64);
 
@@ -136,6 +136,13 @@ macro_rules! text_id {
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 write!(f, concat!($prefix, "1{:016x}"), self.0)
+            }
+        }
+
+        /// Prints the same text as `Display`, because no tool accepts the number.
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Display::fmt(self, f)
             }
         }
 
