@@ -228,6 +228,26 @@ async fn leads_after_blocking() -> bool {
         .unwrap()
 }
 
+/// Tests share a handle in a static, and each has its own runtime. A guard can move to another runtime too.
+#[test]
+fn handles_and_guards_outlive_the_runtime_of_their_first_use() {
+    let ttl = 2 * SECOND;
+    let (shared, moved) = block_on(async {
+        let shared = Election::in_memory().await.unwrap().ttl(ttl);
+        drop(lead(&shared).await);
+        let moved = shared.clone().ttl(ttl).campaign("moved").await.unwrap();
+        (shared, moved)
+    });
+    block_on(async {
+        let later = async {
+            let guard = shared.campaign("later").await.unwrap();
+            guard.run(|_| sleep(ttl + SECOND)).await
+        };
+        let outcomes = tokio::join!(moved.run(|_| sleep(ttl + SECOND)), later);
+        assert_eq!(outcomes, (Ok(()), Ok(())));
+    });
+}
+
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(future)

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{sleep, timeout};
 use tracing::{Instrument as _, Span};
 
@@ -60,14 +60,22 @@ where
 #[derive(Clone, Debug)]
 pub struct RuntimeMonitor {
     is_hung: Arc<AtomicBool>,
+    task: AbortHandle,
 }
 
 impl RuntimeMonitor {
     /// Monitors the current runtime until the last clone is dropped. The span names the affected queue or election in the log.
     pub fn new(limit: Duration, span: Span) -> Self {
         let is_hung = Arc::default();
-        spawn(monitor(Handle::current(), limit, Arc::downgrade(&is_hung)).instrument(span));
-        Self { is_hung }
+        let monitoring = monitor(Handle::current(), limit, Arc::downgrade(&is_hung));
+        let task = spawn(monitoring.instrument(span)).abort_handle();
+        Self { is_hung, task }
+    }
+
+    /// Whether the monitored runtime has shut down.
+    #[doc(hidden)]
+    pub fn has_ended(&self) -> bool {
+        self.task.is_finished()
     }
 
     /// Whether the monitored runtime has been blocked for at least `limit`, or has shut down.

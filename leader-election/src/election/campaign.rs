@@ -145,6 +145,7 @@ impl Campaign {
             Some(candidacy) => candidacy,
             None => candidacy.insert(Candidacy::of(&session, key).await),
         };
+        candidacy.use_current_runtime(handle.own.blocked_max);
         let campaigned = match candidacy
             .campaign(&caller, self.priority, &self.metadata)
             .await

@@ -9,6 +9,7 @@ use super::session::{Key, Session};
 use crate::machine::{Campaign, Campaigned, Command, Reply};
 use crate::planted::{self, Bug};
 use crate::service::RequestContext;
+use quorate_core::background::RuntimeMonitor;
 use quorate_core::clock;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::lock;
@@ -43,6 +44,8 @@ pub(crate) struct Candidacy {
     status: Mutex<CandidacyStatus>,
     /// The background runtime. It is stored here because the candidacy may be dropped on any thread.
     runtime: tokio::runtime::Handle,
+    /// The monitor of the application's runtime on which the candidacy was last used.
+    monitor: Mutex<Option<Arc<RuntimeMonitor>>>,
     /// Dropping this lets the next candidacy begin. `None` once this candidacy has been given up.
     given_up: Option<DropGuard>,
 }
@@ -62,6 +65,7 @@ impl Candidacy {
                             key: key.clone(),
                             status: Mutex::new(CandidacyStatus::Absent),
                             runtime: quorate_core::background::handle(),
+                            monitor: Mutex::default(),
                             given_up: Some(given_up.clone().drop_guard()),
                         });
                         all.insert(key.clone(), (given_up, false));
@@ -78,6 +82,19 @@ impl Candidacy {
                 }
                 given_up.cancelled().await;
             }
+        }
+    }
+
+    /// Lets the renewals depend on the current runtime, instead of the one on which the candidacy was used before.
+    pub(super) fn use_current_runtime(&self, blocked_max: Duration) {
+        let runtimes = &self.session.runtimes;
+        let was_hung = runtimes.is_hung();
+        if let Some(monitor) = runtimes.monitor_current(blocked_max, &self.key.0) {
+            *lock(&self.monitor) = Some(monitor);
+        }
+        if was_hung {
+            // Renewals were skipped, so the next regular one may come too late.
+            self.session.nudge();
         }
     }
 

@@ -37,10 +37,10 @@ pub struct Guard {
     stopped: AtomicBool,
     margin: Duration,
     session: Arc<Session>,
-    /// `None` after the work was stopped. This field is declared before `_handle`, so that it is dropped first, while the
+    /// `None` after the work was stopped. This field is declared before `handle`, so that it is dropped first, while the
     /// session is still being renewed.
     candidacy: Mutex<Option<Arc<Candidacy>>>,
-    _handle: Election,
+    handle: Election,
 }
 
 impl std::fmt::Debug for Guard {
@@ -97,7 +97,7 @@ impl Guard {
             margin: margin.min(validity / 2),
             session: Arc::clone(&candidacy.session),
             candidacy: Mutex::new(Some(candidacy)),
-            _handle: handle,
+            handle,
         }
     }
 
@@ -184,6 +184,7 @@ impl Guard {
         work: impl FnOnce(FencingToken) -> F,
         drain: Option<&CancellationToken>,
     ) -> Result<T, Lost> {
+        self.use_current_runtime();
         let mut status = self.lease.status();
         let (election, candidate, token) = (self.election(), self.candidate(), self.token());
         let span = tracing::info_span!("leader", %election, %candidate, %token);
@@ -237,6 +238,13 @@ impl Guard {
         })
     }
 
+    /// The guard may have moved here from the runtime of its campaign.
+    fn use_current_runtime(&self) {
+        if let Some(candidacy) = &*lock(&self.candidacy) {
+            candidacy.use_current_runtime(self.handle.own.blocked_max);
+        }
+    }
+
     /// Leaves the election after the work has stopped. Otherwise, the process could be elected again without working.
     async fn stop(&self, reason: LostReason) {
         self.stopped.store(true, Ordering::Release);
@@ -276,6 +284,7 @@ impl Guard {
     /// Waits until a transfer is requested, for programs that do not use [`Guard::run`]. Finish within the returned time, and
     /// then call [`Guard::hand_over`]. Returns `None` if leadership ends for another reason. Dropping the future has no effect.
     pub async fn draining(&self) -> Option<Duration> {
+        self.use_current_runtime();
         let mut status = self.lease.status();
         let known = status.wait_for(|status| {
             status.is_final() || matches!(status, LeadershipStatus::Draining(_))
@@ -288,6 +297,7 @@ impl Guard {
 
     /// Waits until the leadership is lost. Then stop the work and drop the guard. Dropping the future has no effect.
     pub async fn lost(&self) {
+        self.use_current_runtime();
         if self.is_leader() {
             self.lease.becomes_invalid().await;
         }

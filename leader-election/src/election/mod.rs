@@ -4,6 +4,7 @@ mod campaign;
 mod candidacy;
 mod guard;
 mod lease;
+mod runtimes;
 mod session;
 mod session_manager;
 mod spans;
@@ -167,8 +168,9 @@ impl Election {
         }
     }
 
-    /// Sets the time for which the tokio runtime of a campaign may be blocked. After this time, the session is no longer renewed,
-    /// so that a hung process loses its leaderships. Default: 5 minutes. The new handle and its clones share a separate session.
+    /// Sets the time for which the tokio runtime of a campaign or guard may be blocked. After this time, the session is no longer
+    /// renewed, so that a hung process loses its leaderships. Default: 5 minutes. The new handle and its clones share a separate
+    /// session.
     #[must_use]
     pub fn blocked_max(self, blocked_max: Duration) -> Self {
         Self {

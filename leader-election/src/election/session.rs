@@ -18,6 +18,7 @@
 
 use super::candidacy::Candidacies;
 use super::lease::{LeadershipLease, LeadershipStatus};
+use super::runtimes::Runtimes;
 use crate::machine::{
     Campaigned, ChangeKind, ElectionView, Leadership, Phase, Query, Renewal, RenewedSession,
     SessionId, SessionView, limits,
@@ -25,7 +26,7 @@ use crate::machine::{
 use crate::observe::{self, ClusterProbe};
 use crate::service::{ElectionService, Observed, RequestContext, with_timeout};
 use futures::StreamExt as _;
-use quorate_core::background::{self, RuntimeMonitor};
+use quorate_core::background;
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::lease::LeaseParams;
@@ -62,6 +63,7 @@ pub(crate) struct Session {
     pub(crate) terms: LeaseParams,
     pub(super) service: Arc<dyn ElectionService>,
     pub(super) candidacies: Candidacies,
+    pub(super) runtimes: Runtimes,
     followed: Mutex<HashMap<Key, FollowedCandidacy>>,
     /// Tokens that the application of a sidecar has given up, so that no late response makes them valid again.
     released: Mutex<BTreeSet<FencingToken>>,
@@ -107,6 +109,7 @@ impl Session {
             terms,
             service,
             candidacies: Candidacies::default(),
+            runtimes: Runtimes::default(),
             followed: Mutex::default(),
             released: Mutex::default(),
             relied_on_until: Mutex::default(),
@@ -469,12 +472,11 @@ impl Session {
         }
     }
 
-    /// Renews the session until it ends. Returns whether the cluster has ended it. While `runtime` is hung, the session is not
-    /// renewed.
+    /// Renews the session until it ends. Returns whether the cluster has ended it. While the application is hung, the session is
+    /// not renewed.
     pub(super) async fn keep_alive(
         &self,
         mut is_active: watch::Receiver<bool>,
-        runtime: Option<RuntimeMonitor>,
         probe: &ClusterProbe,
     ) -> bool {
         let ttl = Duration::from_millis(self.terms.lease_ms);
@@ -500,7 +502,7 @@ impl Session {
                 () = self.ended.cancelled() => return false,
             }
             pause = interval;
-            let result = if runtime.as_ref().is_some_and(RuntimeMonitor::is_hung) {
+            let result = if self.runtimes.is_hung() {
                 // The session is left to expire. The query detects when it has.
                 self.query_leaderships().await
             } else if *is_active.borrow_and_update() {

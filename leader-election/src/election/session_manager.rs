@@ -9,7 +9,7 @@ use crate::machine::{Command, OpenedSession, SessionId};
 use crate::observe::{self, ClusterProbe};
 use crate::planted::{self, Bug};
 use crate::service::{ElectionService, Observation, RequestContext, with_timeout};
-use quorate_core::background::{self, RuntimeMonitor};
+use quorate_core::background;
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::lease::LeaseParams;
@@ -107,9 +107,7 @@ impl SessionManager {
             .execute(&with_timeout(timeout), command)
             .await?;
         let opened = OpenedSession::try_from(executed.reply)?;
-        let span = tracing::warn_span!(parent: None, "session", %election);
-        let runtime = RuntimeMonitor::new(own.blocked_max, span);
-        let session = self.adopt(opened.session, opened.terms, Some(runtime));
+        let session = self.adopt(opened.session, opened.terms);
         if self.stopped.is_cancelled() {
             // A shutdown that ran while the session was being opened has not ended it.
             session.end();
@@ -118,21 +116,15 @@ impl SessionManager {
         Ok(session)
     }
 
-    /// Registers a session that is open in the cluster, and returns it. This process renews it from now on, except while
-    /// `runtime` is hung.
-    pub(crate) fn adopt(
-        &self,
-        id: SessionId,
-        terms: LeaseParams,
-        runtime: Option<RuntimeMonitor>,
-    ) -> Arc<Session> {
+    /// Registers a session that is open in the cluster, and returns it. This process renews it from now on.
+    pub(crate) fn adopt(&self, id: SessionId, terms: LeaseParams) -> Arc<Session> {
         let mut open = lock(&self.open);
         let session = open.entry(id).or_insert_with(|| {
             let session = Arc::new(Session::new(id, terms, Arc::clone(&self.service)));
             let (renewed, open) = (Arc::clone(&session), Arc::downgrade(&self.open));
             let (is_active, probe) = (self.is_active.clone(), Arc::clone(&self.probe));
             background::spawn(async move {
-                let is_expired = renewed.keep_alive(is_active, runtime, &probe).await;
+                let is_expired = renewed.keep_alive(is_active, &probe).await;
                 renewed.end();
                 drop((renewed, probe));
                 if !is_expired {

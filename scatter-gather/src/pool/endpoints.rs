@@ -61,7 +61,9 @@ impl Endpoints {
 
     fn watch(&self, service: Service) -> watch::Receiver<Known> {
         let mut watches = lock(&self.watches);
-        watches.retain(|_, (_, used)| used.elapsed() < UNUSED_MAX);
+        // A channel is closed if the runtime of its task has ended.
+        watches
+            .retain(|_, (known, used)| used.elapsed() < UNUSED_MAX && known.has_changed().is_ok());
         let (known, used) = watches.entry(service).or_insert_with_key(|service| {
             let (sender, known) = watch::channel(None);
             tokio::spawn(keep_current(

@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
+use tokio::task::JoinHandle;
 
 /// The interval at which the latency quantiles and the ejections of the replicas are updated.
 const UPKEEP_EVERY: Duration = Duration::from_millis(250);
@@ -44,6 +45,8 @@ pub struct Fanout {
     replicas: RwLock<Arc<ReplicaMap>>,
     /// Set when names have been resolved once.
     resolved: OnceCell<()>,
+    /// The task that resolves names and updates the replicas.
+    maintenance: Mutex<Option<JoinHandle<()>>>,
     hedges: Arc<Budget>,
     retries: Arc<Budget>,
     merger: Arc<dyn Merger>,
@@ -196,15 +199,27 @@ impl Fanout {
             map,
             replicas: RwLock::new(Arc::new(ReplicaMap::new(&spec, replicas))),
             resolved: OnceCell::new(),
+            maintenance: Mutex::default(),
             shards,
             hedges,
             retries,
             protocol,
             spec,
         });
-        tokio::spawn(resolve_names(Arc::downgrade(&fanout)));
-        tokio::spawn(upkeep(Arc::downgrade(&fanout)));
+        fanout.maintain();
         Ok(fanout)
+    }
+
+    /// Starts the task of the fan-out on the current runtime, unless it runs. It ends with its runtime, which a
+    /// [`Scatter`](crate::Scatter) can outlive.
+    pub(crate) fn maintain(self: &Arc<Self>) {
+        let mut task = lock(&self.maintenance);
+        if task.as_ref().is_none_or(JoinHandle::is_finished) {
+            let fanout = Arc::downgrade(self);
+            *task = Some(tokio::spawn(async move {
+                futures::future::join(resolve_names(fanout.clone()), upkeep(fanout)).await;
+            }));
+        }
     }
 
     /// Returns the name.

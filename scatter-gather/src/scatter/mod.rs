@@ -67,6 +67,7 @@ impl Scatter {
     /// See [`Scatter::query`].
     pub async fn ask(&self, mut request: ScatterRequest) -> Result<Answer, Error> {
         let Inner { root, fanout, .. } = &*self.inner;
+        fanout.maintain();
         if !request.headers.contains_key(http::header::CONTENT_TYPE)
             && matches!(request.body.trim_ascii_start(), [b'{' | b'[', ..])
             && serde_json::from_slice::<IgnoredAny>(&request.body).is_ok()

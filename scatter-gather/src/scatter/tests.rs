@@ -406,3 +406,23 @@ async fn requests_are_observable() {
         assert!(include_str!("../../README.md").contains(name), "{name}");
     }
 }
+
+/// Tests share a handle in a static, and each has its own runtime. Latencies, ejections and names are updated by one task.
+#[test]
+fn the_replicas_are_updated_after_the_first_runtime_has_ended() {
+    let runtime = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().build().unwrap()
+    };
+    let builder = Scatter::builder().shard_of("a", [value(1)]).timeout(LONG);
+    let scatter = runtime().block_on(async { sum(builder) });
+    runtime().block_on(async {
+        let measured = async {
+            while scatter.targets().shards[0].replicas[0].p50_us.is_none() {
+                scatter.query("").await.unwrap();
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(LONG, measured).await.unwrap();
+    });
+}

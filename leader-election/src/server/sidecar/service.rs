@@ -167,7 +167,7 @@ impl ElectionService for SidecarService {
             Reply::Campaigned(reply) => (reply.session, reply.terms, reply.opened),
             _ => return Ok(executed),
         };
-        let session = self.sessions.adopt(id, terms, None);
+        let session = self.sessions.adopt(id, terms);
         if opened && !executed.replayed {
             // The response that opens a session also counts as its first renewal.
             session.rely_on(sent + terms.holder_validity());

@@ -155,7 +155,12 @@ impl Bucket {
             return;
         }
         tracing::warn!(store = %self, error = fault.to_string(), "the blob store is down; work pauses until it is back");
-        let shared = Arc::downgrade(&self.shared);
+        // The mark ends with the probes, also if their runtime ends. The next fault then starts them again.
+        let shared = scopeguard::guard(Arc::downgrade(&self.shared), |shared| {
+            if let Some(shared) = shared.upgrade() {
+                shared.is_down.store(false, Ordering::Relaxed);
+            }
+        });
         tokio::spawn(async move {
             let mut backoff = Backoff::default();
             loop {
@@ -168,7 +173,6 @@ impl Bucket {
                     has_long_retries: false,
                 };
                 if bucket.is_up().await {
-                    bucket.shared.is_down.store(false, Ordering::Relaxed);
                     return tracing::info!(store = %bucket, "the blob store is back");
                 }
             }
@@ -263,6 +267,18 @@ mod tests {
             }
             assert_eq!(bucket.shared.is_down.load(Ordering::Relaxed), is_down);
         }
+    }
+
+    /// Nothing would remove the mark later.
+    #[test]
+    fn a_store_does_not_stay_down_after_the_runtime_of_its_probes_has_ended() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let bucket = builder.enable_all().build().unwrap().block_on(async {
+            let (bucket, _listener) = open().await;
+            bucket.set_down(&Fault::timeout());
+            bucket
+        });
+        assert!(!bucket.shared.is_down.load(Ordering::Relaxed));
     }
 
     #[tokio::test]
