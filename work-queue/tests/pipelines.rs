@@ -142,7 +142,7 @@ async fn a_dead_job_holds_only_the_join_of_its_own_input() {
         }
         assert_eq!(results(&queue, &run).await, ["THE LAST LINE"]);
         run.retry().await.unwrap();
-        run.wait().await.unwrap();
+        assert_eq!(run.wait().await.unwrap().state, RunState::Completed);
         results(&queue, &run).await
     });
     assert_eq!(texts.await, ["A BAD WORD", "THE LAST LINE"]);
@@ -188,7 +188,7 @@ async fn an_input_that_exceeds_its_queue_waits_for_room() {
         let _worker = crate::library::double(&queue);
         let new = NewRun::new(items(&queue, ["a", "b", "c"]).await);
         let run = queue.start_run("p", new).await.unwrap();
-        run.wait().await.unwrap();
+        assert_eq!(run.wait().await.unwrap().state, RunState::Completed);
         assert_eq!(results(&queue, &run).await, ["aa", "bb", "cc"]);
 
         let mut invalid = items(&queue, ["a", "b"]).await;
@@ -225,7 +225,7 @@ async fn a_large_result_is_the_payload_of_the_next_stage() {
             .start_run("p", NewRun::new(items(&queue, [&text]).await))
             .await
             .unwrap();
-        run.wait().await.unwrap();
+        assert_eq!(run.wait().await.unwrap().state, RunState::Completed);
         assert!(results(&queue, &run).await == [text.repeat(4)]);
     })
     .await;

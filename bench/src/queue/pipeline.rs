@@ -46,7 +46,8 @@ pub(super) async fn measure(options: &WorkQueue) -> Result<Rates> {
     let input = (0..items).map(|number| (number, "x".repeat(options.payload as usize)));
     let begin = Instant::now();
     let run = pipeline.start(&queue, None, input).await?;
-    run.wait().await?;
+    // The results show whether the run is completed.
+    let _ = run.wait().await?;
     let seconds = begin.elapsed().as_secs_f64();
     let results = pipeline.results(&queue, &run).await?;
     if !results.iter().map(|item| item.payload.0).eq(0..items) {

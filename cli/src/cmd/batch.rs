@@ -140,7 +140,7 @@ impl Batch {
             Command::Watch(One { batch }) => {
                 let batch = client.open_batch(batch);
                 // `watch_batch` retries during an outage, so this request comes first to report a wrong address.
-                batch.view().await?;
+                let _ = batch.view().await?;
                 return watch_batch(client, &batch, output).await;
             }
             Command::Get(One { batch }) => {

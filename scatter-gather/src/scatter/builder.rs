@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The builder of a [`Scatter`]. It needs at least one shard.
+#[must_use = "the fan-out exists only after build()"]
 pub struct Builder {
     name: String,
     spec: FanoutSpec,
@@ -51,14 +52,12 @@ impl std::fmt::Debug for Builder {
 
 impl Builder {
     /// Sets the name of the fan-out in metrics and spans. The default is `scatter`.
-    #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
     /// Adds a shard with the URLs of its replicas.
-    #[must_use]
     pub fn shard<R: Into<String>>(
         mut self,
         id: impl Into<String>,
@@ -70,7 +69,6 @@ impl Builder {
     }
 
     /// Adds a shard with replicas in this process.
-    #[must_use]
     pub fn shard_of(
         mut self,
         id: impl Into<String>,
@@ -98,83 +96,70 @@ impl Builder {
     }
 
     /// Sets the policy, which defines how many shards must answer. By default, every shard must answer.
-    #[must_use]
     pub fn policy(self, policy: PolicySpec) -> Self {
         self.edit(|spec| spec.policy = policy)
     }
 
     /// Sets when a second replica is called although the first has not failed. The default is never.
-    #[must_use]
     pub fn hedge(self, hedge: HedgeSpec) -> Self {
         self.edit(|spec| spec.hedge = Some(hedge))
     }
 
     /// Sets whether a call that waits at the gate of a replica is also sent to another replica. The first of the two that reaches
     /// its leaf cancels the other. Without gates, this has no effect.
-    #[must_use]
     pub fn tied(self, tied: bool) -> Self {
         self.edit(|spec| spec.tied = tied)
     }
 
     /// Sets what happens after a failed call.
-    #[must_use]
     pub fn retry(self, retry: RetrySpec) -> Self {
         self.edit(|spec| spec.retry = retry)
     }
 
     /// Sets a built-in merger or a merge container. The default is concatenation.
-    #[must_use]
     pub fn merge(self, merge: MergeSpec) -> Self {
         self.edit(|spec| spec.merge = merge)
     }
 
     /// Sets where a request has its page and its order. `top_k` then returns that page.
-    #[must_use]
     pub fn page(self, page: PageSpec) -> Self {
         self.edit(|spec| spec.page = Some(page))
     }
 
     /// Sets a merger written in Rust.
-    #[must_use]
     pub fn merger(mut self, merger: impl Merger) -> Self {
         self.merger = Some(Arc::new(merger));
         self
     }
 
     /// Sets the longest duration of a request, including the merge. The default is a second.
-    #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         self.edit(|spec| spec.timeout_ms = ms)
     }
 
     /// Sets the time after which a call counts as failed.
-    #[must_use]
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
         let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         self.edit(|spec| spec.attempt_timeout_ms = Some(ms))
     }
 
     /// Sets whether calls may be made twice. The default is yes.
-    #[must_use]
     pub fn idempotent(self, idempotent: bool) -> Self {
         self.edit(|spec| spec.idempotent = Some(idempotent))
     }
 
     /// Sets the version of HTTP that the leaves speak.
-    #[must_use]
     pub fn protocol(self, protocol: Protocol) -> Self {
         self.edit(|spec| spec.protocol = protocol)
     }
 
     /// Sets the limits of one request.
-    #[must_use]
     pub fn limits(self, limits: LimitsSpec) -> Self {
         self.edit(|spec| spec.limits = limits)
     }
 
     /// Sets the limits of all requests together.
-    #[must_use]
     pub fn caps(mut self, caps: AdmissionCaps) -> Self {
         self.caps = caps;
         self
@@ -182,7 +167,6 @@ impl Builder {
 
     /// Sets the certificate authorities for leaves with `https://`. Without them, no such leaf is called.
     #[cfg(feature = "tls")]
-    #[must_use]
     pub fn tls(mut self, files: CertFiles) -> Self {
         self.tls = Some(files);
         self
@@ -204,7 +188,6 @@ impl Builder {
     }
 
     /// Changes any other part of the definition.
-    #[must_use]
     pub fn edit(mut self, edit: impl FnOnce(&mut FanoutSpec)) -> Self {
         edit(&mut self.spec);
         self

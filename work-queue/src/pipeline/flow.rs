@@ -171,6 +171,7 @@ impl<I, T> Flow<I, T> {
     }
 
     /// Returns the items that the splitter of this flow sends on a route. The route `*` matches all others.
+    #[must_use = "only the stages that are added to the returned flow receive the route"]
     pub fn route(&self, route: &str) -> Self {
         self.at(self.stage.clone(), Some(route.to_owned()))
     }

@@ -105,6 +105,7 @@ impl BatchBuilder {
 /// The [rules of `Queue`](Queue#dropped-futures) apply, except that [`Batch::add_many`] and [`Batch::add_jobs`] may have added
 /// only some of their jobs.
 #[derive(Clone, Debug)]
+#[must_use = "a batch is completed only after seal()"]
 pub struct Batch {
     pub(super) queue: Queue,
     pub(super) id: BatchId,

@@ -205,6 +205,7 @@ pub enum StageState {
 /// A run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[must_use = "the run may be cancelled; check its `state`"]
 pub struct RunView {
     pub id: RunId,
     pub pipeline: Name,

@@ -412,6 +412,7 @@ impl BatchState {
 /// A batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[must_use = "the batch may be dead or cancelled; check its `state`"]
 pub struct BatchView {
     pub id: BatchId,
     /// Key of the batch. Creating a batch with the same key returns this one, unless it was cancelled.
