@@ -84,8 +84,8 @@ pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, Stage
 #[doc(hidden)]
 pub use queue::requests;
 pub use queue::{
-    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, Producer,
-    Queue, Receipt, Run,
+    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, NotStored,
+    Producer, Queue, Receipt, Run,
 };
 #[doc(hidden)]
 pub use worker::planted;

@@ -454,6 +454,8 @@ async fn a_producer_adds_each_job_once_through_dying_servers() {
         .map(|job| (job.id, String::from_utf8(job.payload.to_vec()).unwrap()))
         .collect();
     assert_eq!(added.len(), JOBS as usize);
+    let in_order = (0..JOBS).map(|n| n.to_string());
+    assert!(added.values().cloned().eq(in_order), "the order is kept");
     assert_eq!(added, ids, "each receipt names the job of its payload");
     assert_eq!(fake.lock().ready.len(), JOBS as usize);
     drop(left);

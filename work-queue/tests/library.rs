@@ -138,7 +138,13 @@ async fn a_shutdown_ends_all_calls_at_once() {
         assert_eq!(batch.wait().now_or_never(), Some(Err(stopped.clone())));
         let sent = producer.send(&1).now_or_never().unwrap();
         assert_eq!(sent.unwrap_err(), stopped);
-        assert_eq!(receipt.await, Err(stopped));
+        // The job may have left before the shutdown.
+        assert!(
+            receipt
+                .await
+                .err()
+                .is_none_or(|error| error.code == Code::Stopped)
+        );
     })
     .await;
 }

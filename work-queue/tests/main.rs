@@ -13,6 +13,7 @@ mod levels;
 mod library;
 mod malformed;
 mod pipelines;
+mod producer;
 mod sharing;
 mod streams;
 mod surface;

@@ -13,7 +13,7 @@ async fn main() -> anyhow::Result<()> {
     println!("{words} words, with one job per line");
     let letters = quickstart::pipeline(&queue, &lines).await?;
     println!("{letters} letters in long words, through four stages");
-    println!("{} jobs are ready", quickstart::many(&queue, 1_000).await?);
+    println!("{} jobs are stored", quickstart::many(&queue, 1_000).await?);
     queue.shutdown().await;
     Ok(())
 }

@@ -20,7 +20,7 @@ pub use jobs::{Enqueued, JobBuilder, requests};
 pub use large::load_failure;
 pub use pipelines::Run;
 pub(crate) use pipelines::{halve_request, item_requests};
-pub use producer::{Producer, Receipt};
+pub use producer::{NotStored, Producer, Receipt};
 pub use results::JobFailed;
 
 use crate::blobs::Blobs;
@@ -124,7 +124,7 @@ impl Queue {
     }
 
     /// Closes this handle and its clones. Calls in flight and later calls return [`Stopped`](crate::Code::Stopped) at once,
-    /// so stop workers and flush producers first. An embedded replica transfers leadership and closes its log. If the future
+    /// so stop workers and finish producers first. An embedded replica transfers leadership and closes its log. If the future
     /// is dropped, the replica may run until the last clone is dropped.
     ///
     /// Workers that still run drop their handlers. This waits up to 5 s until their jobs have returned to the queue.
@@ -210,7 +210,7 @@ impl Queue {
         Ok(jobs)
     }
 
-    /// Returns a producer for high throughput. It keeps several requests in flight, each with many jobs.
+    /// Returns a producer for high throughput. It sends many jobs in each request, and keeps their order.
     pub fn producer(&self, queue: &str) -> Result<Producer, Error> {
         Ok(Producer::start(Name::new(queue)?, self.clone()))
     }

@@ -1,0 +1,137 @@
+//! The task that sends the jobs of a producer.
+//!
+//! It has one request in flight at a time. The cluster executes a numbered request only once, but not in the order of the
+//! numbers, so a request that is retried or forwarded could be overtaken by the next one. The rate comes from the size of the
+//! requests instead, which grow with the load.
+
+use super::tally::Tally;
+use crate::machine::{NewJob, limits, unexpected_reply};
+use crate::queue::{Enqueued, Queue, jobs};
+use quorate_core::error::{Code, Error, Kind};
+use quorate_core::types::Name;
+use std::iter;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::Instant;
+
+/// Resolves a receipt.
+pub(super) type Responder = oneshot::Sender<Result<Enqueued, Error>>;
+
+#[derive(Debug)]
+pub(super) struct PendingJob {
+    pub(super) job: NewJob,
+    /// `None` for a job of `Producer::feed`.
+    pub(super) responder: Option<Responder>,
+    pub(super) accepted_at: Instant,
+    /// Released after the job is counted, so that `Producer::finish` sees its outcome.
+    pub(super) permit: OwnedSemaphorePermit,
+}
+
+impl PendingJob {
+    /// Returns the room that the job takes in a request. A job that machine level 1 rejects gets its own request, so that it cannot
+    /// fail other jobs.
+    fn request_bytes(&self) -> usize {
+        match self.job.payload.len() {
+            ..=limits::PAYLOAD_BYTES_MAX => self.job.bytes(),
+            _ => limits::REQUEST_BYTES + 1,
+        }
+    }
+}
+
+pub(super) struct Sender {
+    name: Name,
+    queue: Queue,
+    tally: Arc<Tally>,
+    /// The error of the jobs that are not sent because of an earlier failure. `None` until a request fails.
+    not_sent: Option<Error>,
+    /// When a request has last failed because the cluster did not respond.
+    outage_at: Option<Instant>,
+}
+
+impl Sender {
+    pub(super) fn new(name: Name, queue: Queue, tally: Arc<Tally>) -> Self {
+        Self {
+            name,
+            queue,
+            tally,
+            not_sent: None,
+            outage_at: None,
+        }
+    }
+
+    /// Sends jobs until the last producer is dropped and no job is left.
+    pub(super) async fn run(mut self, mut pending: mpsc::UnboundedReceiver<PendingJob>) {
+        while let Some(first) = pending.recv().await {
+            let waiting = iter::once(first).chain(iter::from_fn(|| pending.try_recv().ok()));
+            for mut request in jobs::split(waiting, PendingJob::request_bytes) {
+                self.remove_abandoned(&mut request);
+                self.send(request).await;
+            }
+        }
+        self.tally.log_unreported();
+    }
+
+    /// Fails the jobs that are not sent after a failure.
+    fn remove_abandoned(&self, request: &mut Vec<PendingJob>) {
+        let Some(error) = &self.not_sent else {
+            return;
+        };
+        // Otherwise, a long backlog would wait for one timeout after the other.
+        let has_timed_out = |job: &PendingJob| {
+            self.outage_at
+                .is_some_and(|at| at.duration_since(job.accepted_at) >= self.queue.timeout)
+        };
+        // A fed job would leave a gap if it were stored after a failed one.
+        let is_abandoned = |job: &mut PendingJob| job.responder.is_none() || has_timed_out(job);
+        let abandoned: Vec<_> = request.extract_if(.., is_abandoned).collect();
+        if abandoned.is_empty() {
+            return;
+        }
+        self.tally.fail(abandoned.len(), error);
+        for responder in abandoned.into_iter().filter_map(|job| job.responder) {
+            // The receipt may have been dropped.
+            let _ = responder.send(Err(error.clone()));
+        }
+    }
+
+    /// Sends one request and resolves its receipts.
+    async fn send(&mut self, request: Vec<PendingJob>) {
+        if request.is_empty() {
+            return;
+        }
+        let split = |pending: PendingJob| (pending.job, (pending.responder, pending.permit));
+        let (jobs, receipts): (Vec<_>, Vec<_>) = request.into_iter().map(split).unzip();
+        let added = match self.queue.add(self.name.as_str(), jobs).await {
+            Ok(ids) if ids.len() != receipts.len() => Err(unexpected_reply()),
+            added => added,
+        };
+        match &added {
+            Ok(ids) => self.tally.store(ids.len()),
+            Err(error) => {
+                self.tally.fail(receipts.len(), error);
+                self.remember(error);
+            }
+        }
+        for (index, (responder, _permit)) in receipts.into_iter().enumerate() {
+            if let Some(responder) = responder {
+                // The receipt may have been dropped.
+                let _ = responder.send(added.as_ref().map(|ids| ids[index]).map_err(Error::clone));
+            }
+        }
+    }
+
+    /// Records what the failure of a request means for the jobs behind it.
+    fn remember(&mut self, error: &Error) {
+        let is_unknown = error.outcome == Kind::Unknown;
+        if is_unknown || matches!(error.code, Code::NoQuorum | Code::DeadlineExceeded) {
+            self.outage_at = Some(Instant::now());
+        }
+        self.not_sent = Some(if is_unknown {
+            Error::no_quorum(format!(
+                "the job was not sent, because an earlier request has failed: {error}"
+            ))
+        } else {
+            error.clone()
+        });
+    }
+}
