@@ -457,7 +457,7 @@ macro_rules! settings {
                 Some(pb)
             }
             fn from_pb(pb: Option<pb::Settings>) -> Result<Self, Error> {
-                let (pb, mut settings) = (pb.unwrap_or_default(), Self::for_cluster());
+                let (pb, mut settings) = (pb.unwrap_or_default(), Self::default());
                 $(settings.$($field).+ = pb.$as.unwrap_or(settings.$($field).+);)*
                 $(settings.$($place).+ = read(stringify!($own), pb.$own)?;)*
                 Ok(settings)

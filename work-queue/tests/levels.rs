@@ -48,11 +48,11 @@ async fn new_quotas(queue: &Queue, prefix: &str) -> Vec<u64> {
     let names =
         ["job", "configured", "letters", "small", "large"].map(|it| format!("{prefix}-{it}"));
     queue.enqueue(&names[0], &1).await.unwrap();
-    let mut settings = Settings::for_cluster();
+    let mut settings = Settings::default();
     settings.dead_letter = Some(Name::new(&names[2]).unwrap());
     queue.configure(&names[1], settings.clone()).await.unwrap();
     for (name, bytes) in [
-        (&names[3], Settings::default().max_bytes),
+        (&names[3], 256 << 20),
         (&names[4], 1 << 53),
     ] {
         settings.max_bytes = bytes;

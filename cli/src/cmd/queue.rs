@@ -284,7 +284,7 @@ impl Set {
 
 /// Returns the settings that a new queue reports.
 fn new_settings() -> Settings {
-    let mut settings = Settings::for_cluster();
+    let mut settings = Settings::default();
     settings.set_dead_retention_ms(limits::DEAD_RETENTION_MS);
     settings
 }

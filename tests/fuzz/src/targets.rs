@@ -208,7 +208,7 @@ pub const TARGETS: &[Target] = &[
                 },
                 QueueCommand::Configure {
                     queue: queue.clone(),
-                    settings: Settings::default().into(),
+                    settings: Settings::default().at_level(1).into(),
                 },
                 QueueCommand::PutSchedule {
                     name: queue.clone(),

@@ -183,7 +183,7 @@ impl Marked for Queue {
     }
 
     fn configure(marked: Name, added: Added) -> Command {
-        let mut settings = Settings::default();
+        let mut settings = Settings::default().at_level(1);
         settings.added = added;
         Command::Configure {
             queue: marked,

@@ -50,7 +50,7 @@ fn is_old(level: u16) -> bool {
 
 /// Whether these are the settings of a queue that a job or a worker has created.
 fn is_default(settings: &Settings) -> bool {
-    let defaults = [1, limits::DISK_LEVEL].map(|level| Settings::for_cluster().at_level(level));
+    let defaults = [1, limits::DISK_LEVEL].map(|level| Settings::default().at_level(level));
     defaults.contains(settings)
 }
 

@@ -31,7 +31,7 @@ use crate::service::{QueueService, RequestContext, with_timeout};
 use crate::{ClientConfig, client::Client};
 #[cfg(feature = "node")]
 use crate::{NodeConfig, StartError, node::QueueNode, service::Retrying};
-use quorate_core::error::{Error, Kind};
+use quorate_core::error::{Code, Error, Kind};
 use quorate_core::types::Name;
 use serde::Serialize;
 use std::sync::Arc;
@@ -216,7 +216,7 @@ impl Queue {
     }
 
     /// Creates a queue or replaces all its settings. Without this, the first job creates the queue with
-    /// [`Settings::for_cluster`].
+    /// [`Settings::default`]. [`Queue::update_settings`] changes single settings.
     pub async fn configure(&self, queue: &str, settings: Settings) -> Result<(), Error> {
         let queue = Name::new(queue)?;
         self.done(Command::Configure {
@@ -224,6 +224,28 @@ impl Queue {
             settings: settings.into(),
         })
         .await
+    }
+
+    /// Changes some settings of a queue, and keeps the others, such as a limit that an operator has set. Creates the queue if it
+    /// does not exist. This reads the settings and then replaces them, so it can undo a change that is made at the same time.
+    ///
+    /// ```
+    /// # async fn example(queue: quorate_work_queue::Queue) -> Result<(), quorate_work_queue::Error> {
+    /// queue.update_settings("mail", |settings| settings.max_attempts = 10).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn update_settings(
+        &self,
+        queue: &str,
+        change: impl FnOnce(&mut Settings),
+    ) -> Result<(), Error> {
+        let mut settings = match self.inspect(queue).await {
+            Ok(view) => view.settings,
+            Err(error) if error.code == Code::NotFound => Settings::default(),
+            Err(error) => return Err(error),
+        };
+        change(&mut settings);
+        self.configure(queue, settings).await
     }
 
     /// Returns a queue with its settings, its counts by state, and the age of its oldest ready job.

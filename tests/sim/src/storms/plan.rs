@@ -119,7 +119,7 @@ impl Plan {
 
     /// Returns the command that creates a queue.
     pub(super) fn configure(&self, queue: &str) -> Command {
-        let mut settings = Settings::default();
+        let mut settings = Settings::default().at_level(1);
         settings.lease_ms = LEASE_MS;
         settings.backoff.initial_ms = 100;
         settings.backoff.max_ms = 400;

@@ -72,7 +72,7 @@ impl QueueStateMachine {
     /// Returns the settings of a queue that is created without a configuration. They depend on whether its data is on disk.
     pub(in crate::machine) fn default_settings(&self) -> &'static Settings {
         static DEFAULTS: LazyLock<[Settings; 2]> = LazyLock::new(|| {
-            [1, limits::DISK_LEVEL].map(|level| Settings::for_cluster().at_level(level))
+            [1, limits::DISK_LEVEL].map(|level| Settings::default().at_level(level))
         });
         &DEFAULTS[usize::from(self.values.is_active())]
     }

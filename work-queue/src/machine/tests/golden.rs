@@ -103,7 +103,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             "configure",
             Command::Configure {
                 queue: queue.clone(),
-                settings: Settings::default().into(),
+                settings: Settings::default().at_level(1).into(),
             },
         ),
         (
@@ -516,7 +516,7 @@ fn inhabited() -> Rig {
         rules: rules.boxed(),
         ..job("blocked")
     }]);
-    let mut settings = Box::new(Settings::default());
+    let mut settings = Box::new(Settings::default().at_level(1));
     (settings.rate.per_key.per_second, settings.fairness) = (Some(1.0), Fairness::Weighted);
     let queue = name("q");
     rig.run(Command::Configure { queue, settings }).unwrap();
@@ -676,7 +676,7 @@ fn the_additions_of_level_4_keep_their_encoding() {
     };
     let settings = Box::new(Settings {
         dead_retention_ms: Some(10_000),
-        ..Settings::default()
+        ..Settings::default().at_level(1)
     });
     for command in [
         Command::Configure {

@@ -206,9 +206,9 @@ pub struct Settings {
     )]
     pub max_jobs: u64,
     /// Maximum size of the jobs that count towards `max_jobs`, in bytes. The default is 256 MiB at machine level 1. From level 2 on
-    /// it is 2^53, so that only the disks limit the queue. `Settings::default()` has 256 MiB, and
-    /// `Settings::for_cluster()` leaves the value to the cluster.
-    #[serde(default = "Settings::unset_max_bytes", deserialize_with = "integer")]
+    /// it is 2^53, so that only the disks limit the queue. `Settings::default()` has a placeholder, which leaves the value to the
+    /// cluster.
+    #[serde(deserialize_with = "integer")]
     #[cfg_attr(
         feature = "server",
         schema(minimum = 1, maximum = 9_007_199_254_740_992_u64)
@@ -273,22 +273,15 @@ impl Settings {
     /// The default `max_bytes` of later levels, which is the largest valid one.
     const MAX_BYTES_ON_DISK: u64 = 1 << 53;
 
-    /// Returns the defaults of a queue that its first job creates. Its `max_bytes` is not a size, but a placeholder for the default
-    /// of the cluster, with which only the disks limit the queue from machine level 2 on.
+    /// Returns the same as [`Settings::default`].
     pub fn for_cluster() -> Self {
-        Self {
-            max_bytes: Self::unset_max_bytes(),
-            ..Self::default()
-        }
-    }
-
-    const fn unset_max_bytes() -> u64 {
-        Self::MAX_BYTES_UNSET
+        Self::default()
     }
 
     /// Returns the settings with the defaults of a machine level.
+    #[doc(hidden)]
     #[must_use]
-    pub(crate) fn at_level(mut self, level: u16) -> Self {
+    pub fn at_level(mut self, level: u16) -> Self {
         if self.max_bytes == Self::MAX_BYTES_UNSET {
             self.max_bytes = match level {
                 DISK_LEVEL.. => Self::MAX_BYTES_ON_DISK,
@@ -305,7 +298,8 @@ impl Settings {
     }
 }
 
-/// A `dead_retention_ms` that counts as unset equals `None`, so that a queue reports settings that equal those that it was given.
+/// A `dead_retention_ms` that counts as unset equals `None`, and the placeholder in `max_bytes` equals no quota, so that a queue
+/// reports settings that equal those that it was given.
 impl PartialEq for Settings {
     fn eq(&self, other: &Self) -> bool {
         let Self {
@@ -314,7 +308,7 @@ impl PartialEq for Settings {
             max_attempts,
             backoff,
             max_jobs,
-            max_bytes,
+            max_bytes: _,
             retention_ms,
             order,
             ageing_ms,
@@ -340,7 +334,7 @@ impl PartialEq for Settings {
             && *max_attempts == other.max_attempts
             && *backoff == other.backoff
             && *max_jobs == other.max_jobs
-            && *max_bytes == other.max_bytes
+            && self.byte_quota() == other.byte_quota()
             && *retention_ms == other.retention_ms
             && *order == other.order
             && *ageing_ms == other.ageing_ms
@@ -358,6 +352,8 @@ impl PartialEq for Settings {
 }
 
 impl Default for Settings {
+    /// Returns the settings of a queue that its first job creates. Their `max_bytes` is not a size, but a placeholder for the
+    /// default of the cluster, with which only the disks limit the queue from machine level 2 on.
     fn default() -> Self {
         Self {
             lease_ms: 30_000,
@@ -365,7 +361,7 @@ impl Default for Settings {
             max_attempts: 5,
             backoff: BackoffSettings::default(),
             max_jobs: 10_000_000,
-            max_bytes: Self::MAX_BYTES_IN_MEMORY,
+            max_bytes: Self::MAX_BYTES_UNSET,
             retention_ms: Retention::default(),
             order: Order::Fifo,
             ageing_ms: 0,

@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     async fn set(&self, queue: &str, change: impl FnOnce(&mut Settings)) {
-        let mut settings = Settings::for_cluster();
+        let mut settings = Settings::default();
         change(&mut settings);
         self.client.configure(queue, settings).await.unwrap();
     }

@@ -139,7 +139,7 @@ fn limits() -> impl Strategy<Value = Settings> {
                 failures,
                 duration_ms: 5_000,
             }),
-            ..Settings::default()
+            ..Settings::default().at_level(1)
         },
     )
 }
