@@ -80,6 +80,47 @@ async fn a_full_queue_is_reported_at_once_also_by_a_producer() {
     assert_eq!((error.code, error.retryable()), (Code::OverQuota, true));
 }
 
+#[tokio::test]
+async fn a_change_of_one_setting_changes_no_other() {
+    both(async |queue| {
+        queue.enqueue("q", &()).await.unwrap();
+        let mut expected = queue.inspect("q").await.unwrap().settings;
+        let mut settings = Settings::default();
+        (settings.max_attempts, expected.max_attempts) = (10, 10);
+        queue.configure("q", settings.clone()).await.unwrap();
+        let reported = queue.inspect("q").await.unwrap().settings;
+        assert_eq!(reported.max_bytes, expected.max_bytes);
+        assert_eq!(reported, settings);
+
+        expected.lease_ms = 1_000;
+        let updated = queue.update_settings("q", |settings| settings.lease_ms = 1_000);
+        updated.await.unwrap();
+        assert_eq!(queue.inspect("q").await.unwrap().settings, expected);
+    })
+    .await;
+}
+
+/// `Some(NaN)` arrives as `None`, because JSON has no such number.
+#[tokio::test(start_paused = true)]
+async fn each_finite_number_reaches_the_handler_and_returns_unchanged() {
+    let queue = Queue::in_memory().await.unwrap();
+    let echo = |job: Job<Vec<Option<f64>>>, _: Context| async { Ok::<_, Dead>(job.payload) };
+    let worker = Worker::new(&queue, "q").spawn(echo).unwrap();
+    let finite = (1..=1_000).map(|number| Some(f64::from(number) / 1013.0));
+    let sent: Vec<_> = finite.clone().chain([Some(f64::NAN)]).collect();
+    let job = queue.enqueue("q", &sent).await.unwrap();
+    let returned: Vec<Option<f64>> = queue.wait(job).await.unwrap();
+    assert!(returned.into_iter().eq(finite.chain([None])));
+    worker.stop().await.unwrap();
+}
+
+#[test]
+fn an_id_is_debugged_as_the_tools_accept_it() {
+    let id = JobId(300);
+    assert_eq!(format!("{id:?}").parse(), Ok(id));
+    assert_eq!(format!("{:?}", Some(id)), "Some(j1000000000000012c)");
+}
+
 /// The larger sizes exceed the limit of a gRPC message.
 #[tokio::test]
 async fn all_size_limits_have_the_same_error() {

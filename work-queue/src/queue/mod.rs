@@ -175,6 +175,8 @@ impl Queue {
     }
 
     /// Enqueues a job with this payload as JSON. When this returns, a majority of replicas has synced the job to disk.
+    ///
+    /// JSON has neither NaN nor infinity, so these become `null`. An `Option<f64>` reads that as `None`, and an `f64` rejects it.
     pub async fn enqueue<T: Serialize + ?Sized>(
         &self,
         queue: &str,
