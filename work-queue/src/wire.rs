@@ -395,6 +395,7 @@ messages! {
     LeaseRequest = LeaseRequest { queue worker session max lease_ms heartbeat provides temporary_ms } + wait_ms |_request| { 0 }
     Lease = Lease {
         id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch stage timeout_ms
+        last_attempt
     } + fencing_token |lease| { lease.id.token().0 }
     Completion = Complete { result result_is_json outputs log handover cache }
     CacheKey = CacheKey { item recipe }

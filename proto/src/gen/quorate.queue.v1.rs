@@ -870,6 +870,9 @@ pub struct Lease {
     /// The time limit of this attempt, counted from the grant. The lease is then revoked.
     #[prost(uint64, optional, tag = "16")]
     pub timeout_ms: ::core::option::Option<u64>,
+    /// Whether the job is dead if this attempt fails. Always false before machine level 4.
+    #[prost(bool, tag = "17")]
+    pub last_attempt: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaseResponse {

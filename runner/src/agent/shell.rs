@@ -149,6 +149,7 @@ impl ShellRequest<'_> {
             batch: None,
             stage: Some(Box::new(self.info.clone())),
             timeout_ms: None,
+            last_attempt: false,
         }
     }
 

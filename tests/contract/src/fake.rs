@@ -246,6 +246,7 @@ impl State {
             let id = LeaseId(self.next);
             leases.push(Lease {
                 timeout_ms: None,
+                last_attempt: false,
                 id,
                 job: JobId(job.id),
                 queue: Name::new("q").unwrap(),

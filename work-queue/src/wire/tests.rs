@@ -408,10 +408,11 @@ prop_compose! {
         (lease_ms, payload, payload_is_json, inputs) in (any::<u64>(), data(), any::<bool>(), blobs()),
         (labels, checkpoint, traceparent) in (labels(), of(data()), of(text())),
         (joins, batch) in (of(batch_id()), of(place())), stage in of(pipelines::stage_info()), timeout_ms in of(any::<u64>()),
+        last_attempt in any::<bool>(),
     ) -> Lease {
         Lease {
             id, job, queue, attempt, lease_ms, payload, payload_is_json, inputs, labels, checkpoint,
-            traceparent, joins, batch, stage, timeout_ms,
+            traceparent, joins, batch, stage, timeout_ms, last_attempt,
         }
     }
 }

@@ -322,6 +322,8 @@ shows! {
         deadline_ms: u64 = lease.lease_ms,
         /// The time limit of this attempt, counted from the grant. The lease is then revoked, and the attempt fails.
         #[serde(skip_serializing_if = "Option::is_none")] timeout_ms: Option<u64>,
+        /// True if the job is dead when this attempt fails, and otherwise absent. Needs machine level 4.
+        #[serde(skip_serializing_if = "std::ops::Not::not")] #[schema(required = false)] last_attempt: bool,
         #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>> = lease.labels.into_iter().collect(),
         #[serde(flatten)] checkpoint: LastCheckpoint = to_fields(lease.checkpoint, true).into(),
         #[schema(value_type = Option<String>)] traceparent: Option<Arc<str>>,

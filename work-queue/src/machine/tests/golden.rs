@@ -406,6 +406,7 @@ fn pipeline_commands() -> Vec<(&'static str, Command)> {
 fn replies() -> Vec<(&'static str, Reply)> {
     let lease = Lease {
         timeout_ms: None,
+        last_attempt: false,
         id: LeaseId(300),
         job: JobId(6),
         queue: name("q"),

@@ -45,6 +45,8 @@ pub struct Lease {
     pub stage: Option<Box<StageInfo>>,
     /// The time limit of the attempt, counted from the grant.
     pub timeout_ms: Option<u64>,
+    /// Whether the job is dead if this attempt fails. Always false before machine level 4.
+    pub last_attempt: bool,
 }
 
 /// The result of one settlement in a request.

@@ -10,7 +10,7 @@ use super::settle::LeaseEnd;
 use super::worker::IDLE;
 use crate::machine::planted::{self, Bug};
 use crate::machine::state::execution::{AttemptRow, Grant};
-use crate::machine::state::rows::{JobFlags, QueueId};
+use crate::machine::state::rows::{Job, JobFlags, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{
     AttemptOutcome, Event, ExpireCause, JobId, Lease, LeaseId, LeaseRequest, Reply, RevokeCause,
@@ -94,7 +94,8 @@ impl QueueStateMachine {
                     && leases.is_empty()
                     && let [id] = self.index(queue).page(Some(State::Leased), JobId(0), 1)[..]
                 {
-                    leases.push(self.view(id, LeaseId(ctx.next_id(hash_slot)), lease_ms));
+                    let lease = LeaseId(ctx.next_id(hash_slot));
+                    leases.push(self.view(id, lease, lease_ms, ctx.level));
                 }
                 break;
             };
@@ -125,7 +126,7 @@ impl QueueStateMachine {
                 leases.reserve_exact(max.min(ready));
             }
             self.start_attempt(ctx, id, grant);
-            leases.push(self.view(id, grant.lease, lease_ms));
+            leases.push(self.view(id, grant.lease, lease_ms, ctx.level));
         }
         leases
     }
@@ -190,10 +191,12 @@ impl QueueStateMachine {
     }
 
     /// Returns a job as its worker receives it.
-    fn view(&self, id: JobId, lease: LeaseId, lease_ms: u64) -> Lease {
+    fn view(&self, id: JobId, lease: LeaseId, lease_ms: u64, level: u16) -> Lease {
         let job = self.job(id);
         let execution = job.execution.as_deref();
         let new_job = job.options.as_ref().map(|options| &options.new_job);
+        let failures = execution.map_or(0, |execution| execution.failures);
+        let is_last = failures.saturating_add(1) >= self.max_attempts(job);
         Lease {
             id: lease,
             job: id,
@@ -210,7 +213,15 @@ impl QueueStateMachine {
             batch: job.batch(),
             stage: self.stage_info(job),
             timeout_ms: self.timeout_ms(job),
+            // A node of an earlier level could not decode the reply.
+            last_attempt: is_last && level >= limits::OUTAGE_LEVEL,
         }
+    }
+
+    /// Returns the number of failed attempts after which a job is dead.
+    pub(super) fn max_attempts(&self, job: &Job) -> u32 {
+        let own = job.option(|options| options.max_attempts);
+        own.unwrap_or_else(|| self.queue(job.queue).settings.max_attempts)
     }
 
     /// Changes the grant of a live lease, which belongs to the original attempt or to the speculative copy.

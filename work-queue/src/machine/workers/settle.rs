@@ -218,10 +218,9 @@ impl QueueStateMachine {
         let settings = &row.settings;
         let may_unblock =
             keys.is_some() || settings.concurrency.max.is_some() || row.may_restrict_workers();
-        let max_attempts = job.option(|options| options.max_attempts);
         let policy = RetryPolicy {
             job: id,
-            max_attempts: max_attempts.unwrap_or(settings.max_attempts),
+            max_attempts: self.max_attempts(job),
             backoff: settings.backoff,
         };
         let may_isolate = outcome == AttemptOutcome::Lost

@@ -123,6 +123,8 @@ pub(super) struct LeaseIn {
     pub(super) inputs: Vec<BlobIn>,
     pub(super) deadline_ms: u64,
     timeout_ms: Option<u64>,
+    #[serde(default)]
+    last_attempt: bool,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) checkpoint: Option<Box<RawValue>>,
     checkpoint_base64: Option<String>,
@@ -162,6 +164,7 @@ impl LeaseIn {
             batch: batch.zip(self.index),
             stage: None,
             timeout_ms: self.timeout_ms,
+            last_attempt: self.last_attempt,
         }
     }
 }

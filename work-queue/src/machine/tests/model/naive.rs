@@ -280,6 +280,7 @@ impl Naive {
         self.start(lease.job, worker);
         let queue = self.job(lease.job).unwrap().queue;
         let queue_timeout_ms = self.queues[&queue].settings.timeout_ms;
+        let queue_attempts = self.queues[&queue].settings.max_attempts;
         let job = self.job(lease.job).unwrap();
         match job.state {
             State::Leased => job.is_copied = true,
@@ -289,6 +290,8 @@ impl Naive {
         assert_eq!(lease.payload, job.new.payload);
         assert_eq!(lease.checkpoint, job.checkpoint);
         assert_eq!(lease.attempt as usize, job.attempt_count() + 1);
+        let attempts = job.new.max_attempts.unwrap_or(queue_attempts);
+        assert_eq!(lease.last_attempt, job.failures + 1 >= attempts);
         assert_eq!(lease.batch, job.new.batch);
         assert_eq!(lease.joins, job.joins);
         assert!(
