@@ -214,6 +214,7 @@ test-publish test-publish-long:
 
 test-archives:
 	$(call NEEDS,python3)
+	tools/check-crates.py choices
 	tools/check-crates.py archives
 
 compat-rust:

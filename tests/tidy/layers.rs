@@ -33,10 +33,10 @@ const WORK_QUEUE: &[&[&str]] = &[
     &["queue"],
     &["moving"],
     &["worker"],
-    &["pipeline"],
+    &["pipeline", "task"],
     &["api"],
     &["server"],
-    &["internal"],
+    &["internal", "topics"],
     &["testing"],
     &["bin"],
 ];

@@ -34,8 +34,10 @@ mod messaging;
 mod methods;
 mod pipeline;
 mod queue;
+mod task;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod topics;
 mod worker;
 
 // Only the programs and tests of Quorate use these modules. They can change in any version.
@@ -65,50 +67,75 @@ pub mod service;
 #[doc(hidden)]
 pub mod wire;
 
-#[cfg(all(feature = "node", feature = "s3"))]
+pub use machine::types::{JobId, limits};
+pub use queue::Queue;
+pub use quorate_core::error::Error;
+#[cfg(feature = "node")]
+pub use quorate_core::node::Config as NodeConfig;
+pub use task::{Shared, Task, Workers};
+pub use topics::{
+    batches, cluster, errors, files, jobs, pipelines, queues, schedules, tasks, traces, workers,
+};
+pub use worker::{Context, Dead, Job, Retry, shutdown_signal};
+
+// These paths are released. The documentation lists their names in the modules above, to which new names are added.
 #[doc(hidden)]
-pub use blobs::BackupBucket;
 pub use blobs::{BlobEntry, BlobError, Blobs};
+#[doc(hidden)]
+pub use bytes::Bytes;
+#[doc(hidden)]
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, BlobSettings,
     BlobStoreView, BlobUsage, Cause, Causes, ChildView, Concurrency, Counts, Dedupe, DedupeUntil,
-    Dependency, DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobFilter, JobId,
+    Dependency, DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobFilter,
     JobRules, JobView, JoinBy, KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency,
     Order, Origin, Overlap, PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent,
     QueueView, Rate, Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView,
     Schedule, ScheduleView, Settings, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
     StageResources, StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue,
-    WorkerState, WorkerView, limits,
+    WorkerState, WorkerView,
 };
+#[doc(hidden)]
 pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, StageItem};
 #[doc(hidden)]
-pub use queue::requests;
 pub use queue::{
-    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, NotStored,
-    Producer, Queue, Receipt, Run,
+    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, NotStored, Producer,
+    Receipt, Run,
 };
-#[doc(hidden)]
-pub use worker::planted;
-pub use worker::{
-    CancellationToken, Context, Dead, Fail, Handler, IntoJobError, Job, JobError, Retry,
-    StopReason, Worker, WorkerHandle, WorkerReport,
-};
-
-pub use bytes::Bytes;
 #[cfg(feature = "client")]
+#[doc(hidden)]
 pub use quorate_core::client::{BearerToken, Config as ClientConfig};
-pub use quorate_core::error::{Code, Error, Hint, Kind, Reason};
+#[doc(hidden)]
+pub use quorate_core::error::{Code, Hint, Kind, Reason};
 #[cfg(feature = "node")]
-pub use quorate_core::node::{Config as NodeConfig, StartError, Store};
+#[doc(hidden)]
+pub use quorate_core::node::{StartError, Store};
 #[cfg(any(feature = "client", feature = "node"))]
+#[doc(hidden)]
 pub use quorate_core::tls::CertFiles;
+#[doc(hidden)]
 pub use quorate_core::trace::{enable_spans, with_traceparent};
+#[doc(hidden)]
 pub use quorate_core::types::{FencingToken, LogTime, Name, NodeId};
 #[cfg(feature = "node")]
+#[doc(hidden)]
 pub use quorate_core::{
     service::{ChangeRequest, NewMember},
     types::Principal,
 };
+#[doc(hidden)]
+pub use worker::{
+    CancellationToken, Fail, IntoJobError, JobError, StopReason, Worker, WorkerHandle, WorkerReport,
+};
+
+// Only the programs and tests of Quorate use these items.
+#[cfg(all(feature = "node", feature = "s3"))]
+#[doc(hidden)]
+pub use blobs::BackupBucket;
+#[doc(hidden)]
+pub use queue::requests;
+#[doc(hidden)]
+pub use worker::{Handler, planted};
 
 /// Returns a duration in whole milliseconds. Saturates at `u64::MAX`.
 fn millis(duration: std::time::Duration) -> u64 {

@@ -1,18 +1,19 @@
 //! Tools for the tests of an application.
 //!
-//! - [`job`] and [`TestContext`] are the arguments for calling a handler directly, without a queue or a worker.
-//! - [`TestQueue`] is the real queue in memory, with faults. In a `#[tokio::test(start_paused = true)]`, its leases, delays
+//! - [`job`], [`TestContext`] and [`Shared::new`](crate::Shared::new) are the arguments for calling a handler directly, without a queue or a worker.
+//! - [`TestQueue`] is the real queue in memory. It lists the tasks that were pushed, runs schedules at once, and injects faults. In a `#[tokio::test(start_paused = true)]`, its leases, delays
 //!   and backoffs take no real time.
 //!
 //! The [crate documentation](crate#testing) has examples.
 
 use crate::machine::{
-    Answer, Command, ExpireCause, JobId, LeaseId, Progress, Query, Renewal, Renewed, Reply,
-    SessionId,
+    Answer, Command, ExpireCause, JobFilter, JobId, LeaseId, Progress, Query, Renewal, Renewed,
+    Reply, SessionId, unexpected_reply,
 };
 use crate::node::QueueNode;
-use crate::queue::Queue;
+use crate::queue::{Queue, from_json};
 use crate::service::{ClusterInfo, QueueService, RequestContext};
+use crate::task::Task;
 use crate::worker::context::{Owner, Shared};
 use crate::worker::{Context, Job, StopReason};
 use async_trait::async_trait;
@@ -65,7 +66,7 @@ impl TestContext {
     /// Starts an attempt with another fencing token.
     pub fn with_fencing_token(token: u32) -> Self {
         let ids = (LeaseId(token.into()), JobId(1), SessionId(1));
-        let shared = Arc::new(Shared::new(ids, 0, Arc::default()));
+        let shared = Arc::new(Shared::new(ids, Arc::default()));
         shared.trust(Some(u64::MAX), MonoInstant(u64::MAX));
         let checkpoint = watch::Sender::default();
         Self { shared, checkpoint }
@@ -77,6 +78,13 @@ impl TestContext {
             shared: Arc::clone(&self.shared),
             owner: Owner::Test(self.checkpoint.clone()),
         }
+    }
+
+    /// Makes this the [last attempt](Context::is_last_attempt).
+    #[must_use]
+    pub fn last_attempt(self) -> Self {
+        self.shared.is_last_attempt.store(true, Ordering::Relaxed);
+        self
     }
 
     /// Begins the shutdown of the worker, which completes [`Context::draining`].
@@ -131,6 +139,43 @@ impl TestQueue {
         });
         let queue = Queue::from_service(faulty.clone());
         Self { queue, faulty }
+    }
+
+    /// Returns the tasks of this type that are in their queue, in any state, in the order in which they were pushed.
+    ///
+    /// # Errors
+    /// Fails if a job of the queue has another payload.
+    pub async fn pushed<T: Task>(&self) -> Result<Vec<T>, Error> {
+        let jobs = match self.jobs(T::QUEUE, JobFilter::default(), usize::MAX).await {
+            Err(error) if error.code == Code::NotFound => Vec::new(),
+            jobs => jobs?,
+        };
+        let mut ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
+        ids.sort();
+        let mut tasks = Vec::new();
+        for id in ids {
+            let task = from_json(&self.get(id).await?.job.payload);
+            let name = std::any::type_name::<T>();
+            tasks.push(
+                task.map_err(|error| Error::invalid(format!("job {id} is not a {name}: {error}")))?,
+            );
+        }
+        Ok(tasks)
+    }
+
+    /// Enqueues now the job that a schedule would enqueue at its next tick, so that a test need not wait for it. The schedule
+    /// itself does not change.
+    pub async fn run_schedule(&self, name: &str) -> Result<JobId, Error> {
+        let view = self.schedule(name).await?;
+        let Some(tick) = view.next.first() else {
+            bail!(
+                InvalidArgument,
+                "schedule {name} has no next tick; resume it"
+            );
+        };
+        let job = view.schedule.job_of_tick(&view.name, *tick);
+        let added = self.add(view.schedule.queue.as_str(), vec![job]).await?;
+        added.first().map(|job| job.id).ok_or_else(unexpected_reply)
     }
 
     /// Lets the lease of a running job expire now, as if the worker's process had been paused. The attempt counts as lost, and

@@ -237,7 +237,7 @@ async fn a_signal_lets_jobs_finish_and_stops_only_its_own_worker() {
         let run = worker
             .clone()
             .run_until(sleep(SECOND), async |_: Job<()>, _| {
-                sleep(20 * SECOND).await;
+                sleep(8 * SECOND).await;
                 anyhow::Ok(())
             });
         assert_eq!(run.await.unwrap().completed, 1);

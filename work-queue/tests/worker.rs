@@ -51,7 +51,6 @@ async fn results_and_errors_are_recorded_as_the_handler_meant_them() {
     let fail = fake.push("3");
     let retry = fake.push("4");
     let dead = fake.push("5");
-    let garbage = fake.push("\"x\"");
     let stop = CancellationToken::new();
     let task = tokio::spawn(worker(&fake, &stop).slots(3).run(
         |job: Job<u32>, _: Context| async move {
@@ -89,14 +88,12 @@ async fn results_and_errors_are_recorded_as_the_handler_meant_them() {
         text_of(&fake.outcome(dead).await),
         ("never".into(), false, None)
     );
-    let (error, again, _) = text_of(&fake.outcome(garbage).await);
-    assert!(error.contains("does not decode") && !again, "{error}");
     fake.until(|state| (state.ready.is_empty() && state.leased.is_empty()).then_some(()))
         .await;
     let report = finish((stop, task)).await;
     assert_eq!(
         (report.completed, report.failed, report.released),
-        (3, 3, 1)
+        (3, 2, 1)
     );
     assert_eq!(fake.lock().sessions_closed, 1);
 }

@@ -1,17 +1,24 @@
-//! Enqueue a job, process it, and read the result.
+//! Push a task, process it, and read its output.
 
-use quorate_work_queue::{Context, Job, JobError, Queue, Worker};
+use quorate_work_queue::{Queue, Task, Workers};
 
-/// Returns the result of the worker for `name`.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Greet(String);
+
+impl Task for Greet {
+    const QUEUE: &'static str = "hello";
+    type Output = String;
+}
+
+async fn greet(Greet(name): Greet) -> String {
+    format!("hello {name}")
+}
+
+/// Returns the output of the worker for `name`.
 pub async fn hello(queue: &Queue, name: &str) -> anyhow::Result<String> {
-    let id = queue.enqueue("hello", name).await?;
-
-    let worker = Worker::new(queue, "hello").slots(4);
-    let worker = worker.spawn(|job: Job<String>, _: Context| async move {
-        Ok::<_, JobError>(format!("hello {}", job.payload))
-    })?;
-
-    let greeting = queue.wait::<String>(id).await;
-    worker.stop().await?;
+    let job = queue.push(&Greet(name.to_owned())).await?;
+    let workers = Workers::new(queue).handle(greet).spawn()?;
+    let greeting = job.wait().await;
+    workers.stop().await?;
     Ok(greeting?)
 }

@@ -1,12 +1,10 @@
 //! The values that the closures of stages receive, and the handler that calls these closures.
 
 use super::dispatch::check_repeated;
-use crate::blobs::is_value_or_command_result;
 use crate::machine::{Blob, Handover, Item, Lease, Settlement};
 use crate::queue::Queue;
 use crate::worker::{Context, Dead, Handler, IntoJobError, Job, JobError, typed};
 use async_trait::async_trait;
-use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
 use quorate_core::error::{Code, Error};
@@ -228,11 +226,7 @@ where
     W: Future<Output = Result<R, E>> + Send,
 {
     let work = Arc::new(work);
-    Arc::new(move |queue, mut lease, context| {
-        // If the previous stage runs an external command that writes no result, the payload is empty, which is not valid JSON.
-        if lease.payload.is_empty() && !lease.inputs.iter().any(is_value_or_command_result) {
-            lease.payload = Bytes::from_static(b"null");
-        }
+    Arc::new(move |queue, lease, context| {
         let (work, effects) = (Arc::clone(&work), Arc::<Mutex<Effects>>::default());
         Box::pin(async move {
             let call = |lease, payload| {

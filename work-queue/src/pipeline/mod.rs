@@ -120,7 +120,7 @@ impl<I, O> Pipeline<I, O> {
             match worker.provides(provides.clone()).start(dispatcher.clone()) {
                 Ok(handle) => handles.push(handle),
                 Err(error) => {
-                    handles.iter().for_each(|handle| handle.abort.cancel());
+                    handles.iter().for_each(WorkerHandle::abort);
                     return Err(error);
                 }
             }

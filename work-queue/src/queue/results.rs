@@ -50,8 +50,8 @@ pub enum JobFailed {
     Queue(#[from] Error),
 }
 
-/// Decodes a result or an item. An empty one counts as `null`.
-pub(super) fn from_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+/// Decodes a payload, a result or an item. An empty one counts as `null`.
+pub(crate) fn from_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(if json.is_empty() { b"null" } else { json })
 }
 

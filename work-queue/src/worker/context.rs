@@ -50,7 +50,9 @@ pub(crate) struct Shared {
     pub(crate) lease: LeaseId,
     pub(crate) job: JobId,
     pub(crate) session: SessionId,
-    pub(crate) slot: usize,
+    /// Empty while the lease waits for a slot, and if it never gets one.
+    pub(crate) slot: OnceLock<usize>,
+    pub(crate) is_last_attempt: AtomicBool,
     /// Reading of `CLOCK_BOOTTIME` until which the lease is valid; 0 if it is not.
     trusted_until: AtomicU64,
     /// Reading of `CLOCK_BOOTTIME` until which the handler may run. A revocation does not change it.
@@ -70,14 +72,14 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(
         (lease, job, session): (LeaseId, JobId, SessionId),
-        slot: usize,
         signals: Arc<Signals>,
     ) -> Self {
         Self {
             lease,
             job,
             session,
-            slot,
+            slot: OnceLock::new(),
+            is_last_attempt: AtomicBool::new(false),
             trusted_until: AtomicU64::new(0),
             run_until: AtomicU64::new(0),
             is_virtual: clock::is_virtual(),
@@ -214,7 +216,13 @@ impl Context {
 
     /// Returns the number of the slot in which the worker runs this job, from 0 to `slots - 1`.
     pub fn slot(&self) -> usize {
-        self.shared.slot
+        self.shared.slot.get().copied().unwrap_or(0)
+    }
+
+    /// Whether the job is dead if this attempt fails, because it has no attempts left. A [`Retry`](super::Retry) still lets it run
+    /// again. Needs machine level 4, and is false in a cluster with an earlier one.
+    pub fn is_last_attempt(&self) -> bool {
+        self.shared.is_last_attempt.load(Ordering::Relaxed)
     }
 
     /// Reports progress: `done` of `total` units. A `total` of 0 means unknown, and a negative, infinite or undefined

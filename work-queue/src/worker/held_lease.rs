@@ -16,7 +16,7 @@ const LIMIT_POLL: Duration = Duration::from_millis(250);
 /// The state of the job of a lease.
 #[derive(Debug)]
 pub(crate) enum Phase {
-    /// The handler has not started. It starts only while the lease is valid. If the grant arrived late, or the queue may have
+    /// The handler has not started. It starts only with a slot, and while the lease is valid. If the grant arrived late, or the queue may have
     /// ended the lease because heartbeats did not list it, this requires an acknowledged heartbeat that lists the lease.
     Unconfirmed(Box<Lease>),
     /// The work of the job may be running. It started at this time.
@@ -172,11 +172,11 @@ mod tests {
     fn held(sent: MonoInstant, now: MonoInstant, proven: bool) -> HeldLease {
         let shared = Arc::new(Shared::new(
             (LeaseId(1), JobId(2), SessionId(3)),
-            0,
             Arc::default(),
         ));
         let lease = Lease {
             timeout_ms: None,
+            last_attempt: false,
             id: LeaseId(1),
             job: JobId(2),
             queue: Name::new("q").unwrap(),

@@ -1,9 +1,10 @@
 //! A job as its handler receives it.
 
-use crate::machine::{BatchId, Blob, JobId, Lease, StageInfo};
+use crate::machine::{BatchId, Blob, JobId, Lease, Schedule, StageInfo};
 use bytes::Bytes;
 use quorate_core::types::Name;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 /// A job that a worker runs.
 #[derive(Clone, Debug)]
@@ -13,7 +14,7 @@ pub struct Job<T> {
     pub id: JobId,
     /// Name of the queue.
     pub queue: Name,
-    /// Number of the attempt, starting at 1.
+    /// Number of the attempt, starting at 1. It also counts the attempts that did not fail, such as one that a shutdown has ended.
     pub attempt: u32,
     /// The decoded payload.
     pub payload: T,
@@ -34,6 +35,31 @@ pub struct Job<T> {
 }
 
 impl<T> Job<T> {
+    /// Returns the time for which a schedule has enqueued this job, or `None` if no schedule has. It is earlier than the present
+    /// if the job has waited, or if this is another attempt.
+    pub fn tick(&self) -> Option<SystemTime> {
+        let [_, tick] = Schedule::LABELS;
+        let (_, time) = self.labels.iter().find(|(key, _)| **key == *tick)?;
+        humantime::parse_rfc3339(time).ok()
+    }
+
+    /// Returns this job with another payload.
+    pub(crate) fn with_payload<U>(self, payload: U) -> Job<U> {
+        Job {
+            id: self.id,
+            queue: self.queue,
+            attempt: self.attempt,
+            payload,
+            inputs: self.inputs,
+            labels: self.labels,
+            checkpoint: self.checkpoint,
+            batch: self.batch,
+            joins: self.joins,
+            traceparent: self.traceparent,
+            stage: self.stage,
+        }
+    }
+
     pub(crate) fn new(lease: Lease, payload: T) -> Self {
         Self {
             id: lease.job,

@@ -4,18 +4,26 @@
 pub(crate) mod context;
 mod engine;
 mod error;
+mod handle;
 mod held_lease;
 mod job;
 mod link;
 #[doc(hidden)]
 pub mod planted;
+mod readiness;
 mod running;
+mod signal;
+mod slots;
 pub(crate) mod typed;
+mod undecodable;
 pub(crate) mod work_stream;
 
 pub use context::{Context, StopReason};
-pub use error::{Dead, Fail, IntoJobError, JobError, Retry};
+pub use error::{AnyError, Dead, Fail, IntoJobError, JobError, Retry, any_error};
+pub use handle::WorkerHandle;
 pub use job::Job;
+pub use readiness::Readiness;
+pub use signal::shutdown_signal;
 pub use tokio_util::sync::CancellationToken;
 
 use crate::check;
@@ -31,15 +39,18 @@ use quorate_core::types::Name;
 use quorate_proto::queue as pb;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use slots::Slots;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::{JoinError, JoinHandle};
 
 /// Maximum number of concurrent jobs of a worker.
 const SLOTS_MAX: usize = 1_000;
+
+/// The default drain time. Kubernetes kills a process 30 s after SIGTERM, and the grace period and the last outcomes need time too.
+const DRAIN: Duration = Duration::from_secs(8);
 
 /// Runs the jobs of leases. [`Worker::run`] turns a closure into a handler. The worker agent has its own.
 #[doc(hidden)]
@@ -84,7 +95,8 @@ impl std::iter::Sum for WorkerReport {
     }
 }
 
-/// A worker of one queue. It calls a handler for each job, renews the leases, and records the outcomes.
+/// A worker of one queue. It calls a handler for each job, renews the leases, and records the outcomes. [`Workers`](crate::Workers)
+/// runs several of them, with types that name their queues.
 ///
 /// A job may run more than once, because a worker can crash after the work and before its outcome is recorded. Only one
 /// outcome is recorded. Make the work idempotent, or pass [`Context::fencing_token`] to the resources that it changes.
@@ -100,6 +112,7 @@ impl std::iter::Sum for WorkerReport {
 /// [`Context::is_cancelled`]. An error of a job that was asked to stop does not count as a failed attempt, unless the job has
 /// stalled.
 #[derive(Clone, Debug)]
+#[must_use = "the worker runs only after spawn(), run() or run_until()"]
 pub struct Worker {
     queue: Queue,
     queue_name: String,
@@ -124,7 +137,7 @@ impl Worker {
             slots: 1,
             provides: Resources::new(),
             lease: None,
-            drain: Duration::from_secs(30),
+            drain: DRAIN,
             grace: Duration::from_secs(5),
             blocked_max: BLOCKED_MAX,
             shutdown: CancellationToken::new(),
@@ -133,7 +146,6 @@ impl Worker {
     }
 
     /// Sets the maximum number of concurrent jobs, from 1 to 1,000. Default 1.
-    #[must_use]
     pub fn slots(mut self, slots: usize) -> Self {
         self.slots = slots;
         self
@@ -141,7 +153,6 @@ impl Worker {
 
     /// Sets the resources of the worker. It receives a job only while it has a free slot and all that the job
     /// [requires](crate::JobBuilder::requires).
-    #[must_use]
     pub fn provides(mut self, resources: Resources) -> Self {
         self.provides = resources;
         self
@@ -149,7 +160,6 @@ impl Worker {
 
     /// Sets the name of the worker. Workers with the same name share their resources and their quarantine. Defaults to the host
     /// name and process ID.
-    #[must_use]
     pub fn name(mut self, worker: impl Into<String>) -> Self {
         self.name = worker.into();
         self
@@ -157,21 +167,19 @@ impl Worker {
 
     /// Sets the duration of leases, instead of the queue's setting. With shorter leases, the queue detects a dead
     /// worker sooner.
-    #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = Some(lease);
         self
     }
 
-    /// Sets how long running jobs may continue after the shutdown begins, before they are asked to stop. Default 30 s.
-    #[must_use]
+    /// Sets how long running jobs may continue after the shutdown begins, before they are asked to stop. Default 8 s. The
+    /// drain and the [grace period](Worker::grace) must end before the process is killed, which Kubernetes does after 30 s.
     pub fn drain(mut self, drain: Duration) -> Self {
         self.drain = drain;
         self
     }
 
     /// Sets how long a job that was asked to stop may take before it is dropped. Default 5 s.
-    #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -179,7 +187,6 @@ impl Worker {
 
     /// Sets how long leases are still renewed while the application's runtime is blocked, or while the work of a job continues
     /// after its grace period. Default 5 minutes.
-    #[must_use]
     pub fn blocked_max(mut self, blocked_max: Duration) -> Self {
         self.blocked_max = blocked_max;
         self
@@ -187,14 +194,12 @@ impl Worker {
 
     /// Shuts the worker down when this token is cancelled. The worker leases no more jobs, and running jobs may finish
     /// within the drain time. Unfinished jobs return to the queue without counting an attempt.
-    #[must_use]
     pub fn shutdown(mut self, shutdown: CancellationToken) -> Self {
         self.shutdown = shutdown;
         self
     }
 
     /// Reports in this channel whether the worker is connected to its queue, and the reason if it is not.
-    #[must_use]
     #[doc(hidden)]
     pub fn status(mut self, status: watch::Sender<ClusterInfo>) -> Self {
         self.status = status;
@@ -202,7 +207,8 @@ impl Worker {
     }
 
     /// Runs until the token of [`Worker::shutdown`] is cancelled and the drain has ended. Payloads are decoded from JSON, and
-    /// results are encoded to JSON. A job is dead if its payload cannot be decoded.
+    /// results are encoded to JSON. An empty payload is `null`. A job whose payload cannot be decoded returns to the queue for
+    /// other workers, and is dead after about ten minutes. [`any_error`] adapts a handler that returns another type of error.
     ///
     /// # Errors
     /// Fails at once if a name or a setting is invalid, and with `stopped` after [`Queue::shutdown`]. While the queue cannot be
@@ -223,7 +229,7 @@ impl Worker {
         self.spawn(work)?.join().await
     }
 
-    /// Like [`Worker::run`], but shuts down gracefully when `signal` completes, for example `tokio::signal::ctrl_c()`. Running
+    /// Like [`Worker::run`], but shuts down gracefully when `signal` completes, for example [`shutdown_signal`]. Running
     /// jobs may finish within the [drain time](Worker::drain). Dropping the future has the same effect as for `run`.
     pub async fn run_until<T, R, E, F, W>(
         self,
@@ -237,14 +243,7 @@ impl Worker {
         F: Fn(Job<T>, Context) -> W + Send + Sync + 'static,
         W: Future<Output = Result<R, E>> + Send,
     {
-        let worker = self.spawn(work)?;
-        let shutdown = worker.shutdown.clone();
-        let mut report = std::pin::pin!(worker.join());
-        tokio::select! {
-            report = &mut report => return report,
-            _ = signal => shutdown.cancel(),
-        }
-        report.await
+        self.spawn(work)?.run_until(signal).await
     }
 
     /// Like [`Worker::run`], but returns at once. Must be called within a tokio runtime.
@@ -274,8 +273,36 @@ impl Worker {
     }
 
     pub(crate) fn start(self, handler: Arc<dyn Handler>) -> Result<WorkerHandle, Error> {
+        let readiness = Readiness::new(&self.queue);
+        self.start_each(vec![(&self.queue_name, handler)], readiness)
+    }
+
+    /// Starts a worker with these settings for each of the queues, or none. They share the slots.
+    pub(crate) fn start_each(
+        &self,
+        handlers: Vec<(&str, Arc<dyn Handler>)>,
+        readiness: Readiness,
+    ) -> Result<WorkerHandle, Error> {
+        let hellos = handlers.iter().map(|(queue, _)| self.hello(queue));
+        let hellos = hellos.collect::<Result<Vec<_>, Error>>()?;
+        let slots = Slots::share(self.slots, handlers.len());
+        let mut engines = Vec::new();
+        for (((_, handler), hello), slots) in handlers.into_iter().zip(hellos).zip(slots) {
+            engines.push(Engine::spawn(
+                self.clone(),
+                handler,
+                hello,
+                slots,
+                &readiness,
+            ));
+        }
+        Ok(WorkerHandle::new(engines, readiness))
+    }
+
+    /// Checks the settings, and returns the first message of a stream for the jobs of `queue`.
+    fn hello(&self, queue: &str) -> Result<pb::WorkHello, Error> {
         self.queue.check_running()?;
-        let queue = Name::new(&self.queue_name)?;
+        let queue = Name::new(queue)?;
         ensure!(
             (1..=SLOTS_MAX).contains(&self.slots),
             InvalidArgument,
@@ -286,40 +313,13 @@ impl Worker {
         lease_ms.map_or(Ok(()), check::lease_ms)?;
         check::text("worker", &self.name)?;
         check::resources("provides", &self.provides)?;
-        let hello = pb::WorkHello {
+        Ok(pb::WorkHello {
             provides: self.provides.clone().into_pb(),
             queue: queue.into_pb(),
             worker: self.name.clone(),
             lease_ms,
             ..Default::default()
-        };
-        Ok(Engine::spawn(self, handler, hello))
-    }
-}
-
-/// A worker that [`Worker::spawn`] has started. If this handle is dropped, the worker runs until the runtime ends, and then
-/// returns its jobs to the queue.
-#[derive(Debug)]
-pub struct WorkerHandle {
-    shutdown: CancellationToken,
-    pub(crate) abort: CancellationToken,
-    task: JoinHandle<Result<Result<WorkerReport, Error>, JoinError>>,
-}
-
-impl WorkerHandle {
-    /// Shuts the worker down, lets running jobs finish within the drain time, and returns the worker's report. Dropping
-    /// the future while it waits has the same effect as dropping [`Worker::run`].
-    pub async fn stop(self) -> Result<WorkerReport, Error> {
-        self.shutdown.cancel();
-        self.join().await
-    }
-
-    async fn join(self) -> Result<WorkerReport, Error> {
-        let _abort = self.abort.drop_guard();
-        match self.task.await.flatten() {
-            Ok(report) => report,
-            Err(error) => bail!(Internal, "the worker's task ended early: {error}"),
-        }
+        })
     }
 }
 

@@ -1,9 +1,9 @@
 //! Runs a job with a closure, whose payload and result are JSON.
 
-use super::{Context, Dead, Handler, IntoJobError, Job, JobError, Retry};
+use super::{Context, Dead, Handler, IntoJobError, Job, JobError, Retry, undecodable};
 use crate::blobs::is_value_or_command_result;
-use crate::machine::{Blob, Completion, Failure, Lease, Settlement};
-use crate::queue::{Queue, load_failure};
+use crate::machine::{Blob, Completion, Failure, JobId, Lease, Settlement};
+use crate::queue::{Queue, from_json, load_failure};
 use async_trait::async_trait;
 use quorate_core::error::{Code, Error, Kind};
 use serde::Serialize;
@@ -58,18 +58,53 @@ async fn store_with_files(
     Ok(completion)
 }
 
-/// Calls `work` with the decoded payload of a job, and returns the outcome. Large values pass through the blob store.
-/// `files` returns the output files after the work.
-pub(crate) async fn run<T: DeserializeOwned, R: Serialize, E: IntoJobError, W>(
+/// Decodes the payload of an attempt.
+pub(crate) async fn decode<T: DeserializeOwned>(
     queue: &Queue,
-    mut lease: Lease,
+    job: JobId,
+    attempt: u32,
+    payload: &[u8],
+) -> Result<T, JobError> {
+    let error = match from_json(payload) {
+        Ok(payload) => return Ok(payload),
+        Err(error) => error,
+    };
+    Err(Box::pin(undecodable::verdict(queue, job, attempt, error)).await)
+}
+
+/// Encodes the result of a handler.
+pub(crate) fn encode(result: &impl Serialize) -> Result<Vec<u8>, JobError> {
+    let json = serde_json::to_vec(result);
+    json.map_err(|error| Dead(format!("the result does not encode to JSON: {error}")).into())
+}
+
+/// Like [`run_json`], but decodes the payload and encodes the result.
+pub(crate) fn run<T: DeserializeOwned, R: Serialize, E: IntoJobError, W>(
+    queue: &Queue,
+    lease: Lease,
     context: &Context,
     work: impl FnOnce(Lease, T) -> W,
     files: impl FnOnce() -> Vec<Blob>,
-) -> Settlement
+) -> impl Future<Output = Settlement>
 where
     W: Future<Output = Result<R, E>>,
 {
+    let work = move |lease: Lease| async move {
+        let payload = decode(queue, lease.job, lease.attempt, &lease.payload).await?;
+        encode(&work(lease, payload).await.map_err(E::into_job_error)?)
+    };
+    run_json(queue, lease, context, work, files)
+}
+
+/// Calls `work`, which returns JSON, and returns the outcome of the job. Large values pass through the blob store. `files` returns
+/// the output files after the work.
+pub(crate) async fn run_json<W: Future<Output = Result<Vec<u8>, JobError>>>(
+    queue: &Queue,
+    mut lease: Lease,
+    context: &Context,
+    work: impl FnOnce(Lease) -> W,
+    files: impl FnOnce() -> Vec<Blob>,
+) -> Settlement {
     // The span has the level `warn`, so that a log that contains only warnings still names the job.
     let span = tracing::warn_span!(
         "job",
@@ -91,15 +126,7 @@ where
         return Settlement::Fail(failure);
     }
     let attempt = async {
-        let payload = serde_json::from_slice::<T>(&lease.payload).map_err(|error| {
-                Dead(format!(
-                    "the payload does not decode as this worker expects it: {error}; enqueue it again in the right \
-                     format, or run a worker that understands it"
-                ))
-            })?;
-        let work = work(lease, payload);
-        let result = serde_json::to_vec(&work.await.map_err(E::into_job_error)?)
-            .map_err(|error| Dead(format!("the result does not encode to JSON: {error}")))?;
+        let result = work(lease).await?;
         let stored = match files() {
             files if files.is_empty() => queue.store_result(result.into()).await,
             files => Box::pin(store_with_files(queue, result, files)).await,

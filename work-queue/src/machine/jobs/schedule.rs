@@ -56,6 +56,22 @@ fn is_missed(tick: LogTime, now: LogTime) -> bool {
     now.saturating_ms_since(tick) > limits::TICK_LATE_MS
 }
 
+impl Schedule {
+    /// Returns the job for the tick at `at`, with the labels that a tick adds.
+    pub(crate) fn job_of_tick(&self, name: &Name, at: LogTime) -> NewJob {
+        let mut job = self.job.clone();
+        let values = [
+            name.to_string(),
+            humantime::format_rfc3339_seconds(at.to_system_time()).to_string(),
+        ];
+        let labels = Self::LABELS.into_iter().zip(values);
+        job.labels
+            .extend(labels.map(|(key, value)| (key.into(), value.into())));
+        job.labels.sort();
+        job
+    }
+}
+
 impl ScheduleRow {
     pub(in crate::machine) fn memory(&self) -> u64 {
         let Schedule { cron, job, .. } = &self.schedule;
@@ -64,20 +80,6 @@ impl ScheduleRow {
 
     pub(in crate::machine) fn is_due(&self) -> bool {
         matches!(self.timer, Timer::Due(_))
-    }
-
-    /// Returns the job for the tick at `at`, with the labels that a tick adds.
-    fn job(&self, name: &Name, at: LogTime) -> NewJob {
-        let mut job = self.schedule.job.clone();
-        let values = [
-            name.to_string(),
-            humantime::format_rfc3339_seconds(at.to_system_time()).to_string(),
-        ];
-        let labels = Schedule::LABELS.into_iter().zip(values);
-        job.labels
-            .extend(labels.map(|(key, value)| (key.into(), value.into())));
-        job.labels.sort();
-        job
     }
 
     /// Returns the `Tick` that the leader proposes for a schedule that is due. `is_first` is true for the first `Tick` of a
@@ -306,7 +308,7 @@ impl QueueStateMachine {
         at: LogTime,
         next: LogTime,
     ) -> Timer {
-        let job = row.job(name, at);
+        let job = row.schedule.job_of_tick(name, at);
         let obstacle = self.obstacles(row, &job, at).first().map(|it| it.rule);
         let queue = match (obstacle, self.queue_or_new(&row.schedule.queue)) {
             (None, Ok(queue)) => queue,
@@ -355,7 +357,7 @@ impl QueueStateMachine {
                 let detail = format!("schedule {name} is paused; resume it");
                 vec![Waiting::new(Rule::Paused, detail, row.after)]
             }
-            Some(&at) if at <= now => self.obstacles(row, &row.job(name, at), at),
+            Some(&at) if at <= now => self.obstacles(row, &row.schedule.job_of_tick(name, at), at),
             _ => Vec::new(),
         };
         ScheduleView {

@@ -7,6 +7,7 @@ use super::{CLOCK_CHECK_MAX, Engine, SETTLE_AT_SHUTDOWN_MAX};
 use crate::machine::{LeaseId, Settlement};
 use crate::queue::EXIT_DELAY_MAX;
 use quorate_core::clock;
+use quorate_core::error::Code;
 use quorate_core::types::MonoInstant;
 use std::time::Duration;
 
@@ -82,12 +83,15 @@ impl Engine {
             Phase::Running(_) => self.meters.running.decrement(1),
             Phase::Settling(_) => return,
         }
-        self.free_slots.insert(held.shared.slot);
+        if let Some(slot) = held.shared.slot.get() {
+            self.slots.free(*slot, Duration::ZERO);
+        }
     }
 
     /// Begins the shutdown: there are no new leases, and running handlers may finish within the drain time.
     pub(super) fn drain(&mut self) {
         let now = clock::boottime();
+        self.report_readiness(Err((Code::Stopped, "it shuts down")));
         self.drain_until = Some(now + self.worker.drain);
         self.next_deadline_check = now;
         self.signals.draining.cancel();
@@ -130,6 +134,10 @@ impl Engine {
         if !self.held.is_empty() || self.drain_until.is_some() {
             at = at.min(self.next_deadline_check);
         }
+        let releases = self.waiting.iter().map(|(_, release_at)| *release_at);
+        at = releases
+            .chain(self.slots.reserved_until())
+            .fold(at, MonoInstant::min);
         if self.link.is_some() {
             if !self.is_hung() {
                 at = at.min(self.heartbeats_at());

@@ -2,18 +2,23 @@
 
 use super::super::context::{Context, Owner, Shared};
 use super::super::held_lease::{HeldLease, Phase};
-use super::super::link::QueueLink;
 use super::super::planted::{self, Bug};
 use super::super::running::RunningJob;
+use super::super::slots::Demand;
 use super::Engine;
 use super::handlers::{HandlerStart, HandlerTask};
 use crate::machine::{Lease, LeaseId, Settlement};
 use quorate_core::types::MonoInstant;
 use quorate_proto::queue as pb;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The queue ends a lease after this many consecutive complete heartbeats (see `heartbeats`) have omitted it.
 const UNLISTED_MAX: usize = 2;
+
+/// How long a lease waits for a slot that the jobs of other queues occupy. Another worker may have a free one.
+const SLOT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The circumstances in which the leases of one message arrive.
 #[derive(Clone, Copy)]
@@ -33,28 +38,32 @@ impl Engine {
         self.drain_until.is_none() && !self.signals.abort.is_cancelled() && !self.is_hung()
     }
 
-    /// Returns the number of further jobs that may start now.
-    fn usable_free_slots(&self) -> usize {
+    fn unusable_slots(&self) -> usize {
         let slots = self.worker.slots;
-        let unusable = slots.saturating_sub(self.handler.usable_slots(slots));
-        self.free_slots.len().saturating_sub(unusable)
+        slots.saturating_sub(self.handler.usable_slots(slots))
     }
 
     /// Returns the number of leases to request now, which the stream protocol calls *credits*, and counts them as requested.
-    pub(super) fn take_credits(&mut self) -> u32 {
-        if self.link.as_ref().is_none_or(QueueLink::is_at_follower)
-            || !self.accepts_jobs()
-            || self.worker.queue.is_blob_store_down()
-        {
-            return 0;
-        }
-        let credits = self.usable_free_slots().saturating_sub(self.requested);
+    pub(super) fn take_credits(&mut self, now: MonoInstant) -> u32 {
+        let is_open = self
+            .link
+            .as_ref()
+            .is_some_and(|link| !link.is_at_follower())
+            && self.accepts_jobs()
+            && !self.worker.queue.is_blob_store_down();
+        let demand = Demand {
+            is_open,
+            requested: self.requested,
+            waiting: self.waiting.len(),
+            unusable: if is_open { self.unusable_slots() } else { 0 },
+        };
+        let credits = self.slots.request(demand, now);
         self.requested += credits;
         u32::try_from(credits).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn request_leases(&mut self) {
-        let credits = self.take_credits();
+    pub(super) fn request_leases(&mut self, now: MonoInstant) {
+        let credits = self.take_credits(now);
         if credits > 0 {
             self.send(pb::WorkRequest {
                 credits,
@@ -82,7 +91,7 @@ impl Engine {
         }
     }
 
-    /// Accepts a lease, and starts its handler if the lease is valid.
+    /// Accepts a lease, and starts its handler if it can.
     fn take(&mut self, lease: Lease, arrival: Arrival, now: MonoInstant) {
         let (Some(session), id) = (self.session, lease.id) else {
             return;
@@ -90,40 +99,79 @@ impl Engine {
         if self.held.contains_key(&id) {
             return;
         }
-        let slot = match arrival.may_start && self.usable_free_slots() > 0 {
-            true => self.free_slots.pop_first(),
-            false => None,
-        };
-        let shared = Arc::new(Shared::new(
-            (id, lease.job, session),
-            slot.unwrap_or(usize::MAX),
-            Arc::clone(&self.signals),
-        ));
-        let mut held = HeldLease::granted(lease, shared, arrival.sent, now, arrival.is_timely);
+        let shared = Shared::new((id, lease.job, session), Arc::clone(&self.signals));
+        shared
+            .is_last_attempt
+            .store(lease.last_attempt, Ordering::Relaxed);
+        // The time limit of an attempt counts from its grant.
+        let limit = lease
+            .timeout_ms
+            .map_or(Duration::MAX, Duration::from_millis);
+        let release_at = now + SLOT_WAIT_MAX.min(limit / 10);
+        let held = HeldLease::granted(
+            lease,
+            Arc::new(shared),
+            arrival.sent,
+            now,
+            arrival.is_timely,
+        );
         self.heartbeats
             .send_next_by(now + held.length() / super::heartbeats::PER_LEASE);
         if let Some(at) = held.limit_heartbeat_at(now) {
             self.heartbeats.send_next_by(at);
         }
-        if slot.is_none() {
-            // The worker cannot run the job now, so it releases the lease. This does not count as a failed attempt.
-            held.invalidate();
-            self.held.insert(id, held);
-            self.outcome(id, Settlement::Release);
-            return;
-        }
-        let valid = held.is_valid(now);
         self.held.insert(id, held);
-        if valid {
+        if !arrival.may_start {
+            self.release(id);
+        } else if let Some(slot) = self.slots.take(self.unusable_slots()) {
+            self.assign(id, slot, now);
+        } else if self.slots.are_shared {
+            self.waiting.push_back((id, release_at));
+        } else {
+            self.release(id);
+        }
+    }
+
+    /// Gives the free slots to the leases that wait for one, and releases those that have waited for too long.
+    pub(super) fn start_waiting(&mut self, now: MonoInstant) {
+        for (id, release_at) in std::mem::take(&mut self.waiting) {
+            let phase = self.held.get(&id).map(|held| &held.phase);
+            if !matches!(phase, Some(Phase::Unconfirmed(_))) {
+                continue;
+            }
+            if let Some(slot) = self.slots.take(self.unusable_slots()) {
+                self.assign(id, slot, now);
+            } else if now >= release_at {
+                self.release(id);
+            } else {
+                self.waiting.push_back((id, release_at));
+            }
+        }
+    }
+
+    /// Returns a job that the worker cannot run now. This does not count as a failed attempt.
+    fn release(&mut self, id: LeaseId) {
+        if let Some(held) = self.held.get_mut(&id) {
+            held.invalidate();
+        }
+        self.outcome(id, Settlement::Release);
+    }
+
+    /// Gives a lease its slot, and starts its handler if the lease is valid.
+    fn assign(&mut self, id: LeaseId, slot: usize, now: MonoInstant) {
+        let held = &self.held[&id];
+        held.shared.slot.get_or_init(|| slot);
+        if held.is_valid(now) {
             self.start(id, now);
         } else {
             self.heartbeats.hurry();
         }
     }
 
-    /// Starts the handler of a valid lease.
+    /// Starts the handler of a valid lease, unless the lease still waits for a slot.
     pub(super) fn start(&mut self, id: LeaseId, now: MonoInstant) {
-        let Some(held) = self.held.get_mut(&id) else {
+        let held = self.held.get_mut(&id);
+        let Some(held) = held.filter(|held| held.shared.slot.get().is_some()) else {
             return;
         };
         let Phase::Unconfirmed(lease) = std::mem::replace(&mut held.phase, Phase::Running(now))

@@ -281,7 +281,9 @@ impl Engine {
             self.lease_ended(id, renewed.cancelled.contains(&id), now);
         }
         let is_waiting = |(id, held): (&LeaseId, &HeldLease)| {
-            matches!(held.phase, Phase::Unconfirmed(_)) && !self.heartbeats.lists(*id)
+            matches!(held.phase, Phase::Unconfirmed(_))
+                && !held.is_valid(now)
+                && !self.heartbeats.lists(*id)
         };
         if self.held.iter().any(is_waiting) {
             self.heartbeats.hurry();

@@ -24,7 +24,8 @@ use super::context::Signals;
 use super::held_lease::HeldLease;
 use super::link::QueueLink;
 use super::running::ExitDelay;
-use super::{Handler, Worker, WorkerHandle, WorkerReport};
+use super::slots::{Demand, Slots};
+use super::{Handler, Readiness, Worker, WorkerReport};
 use crate::machine::{Command, LeaseId, Renewed, SessionId, Settlement, unexpected_reply};
 use crate::service::{ClusterInfo, with_timeout};
 use crate::wire::Wire as _;
@@ -40,11 +41,13 @@ use quorate_core::error::{Code, Error};
 use quorate_core::retry::Backoff;
 use quorate_core::types::MonoInstant;
 use quorate_proto::queue as pb;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::task::{JoinError, JoinHandle};
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 /// The maximum time between two readings of the clock. Timers pause while the host is suspended, but leases do not.
@@ -56,6 +59,16 @@ const CLOSE_MAX: Duration = Duration::from_secs(3);
 /// The time for recording outcomes at shutdown, after all handlers have ended.
 const SETTLE_AT_SHUTDOWN_MAX: Duration = Duration::from_secs(10);
 
+/// An engine that runs.
+#[derive(Debug)]
+pub(super) struct EngineTask {
+    /// Begins the drain.
+    pub(super) shutdown: CancellationToken,
+    /// Ends the engine without drain time and grace period.
+    pub(super) abort: CancellationToken,
+    pub(super) task: JoinHandle<Result<Result<WorkerReport, Error>, JoinError>>,
+}
+
 pub(crate) struct Engine {
     worker: Worker,
     handler: Arc<dyn Handler>,
@@ -63,6 +76,7 @@ pub(crate) struct Engine {
     hello: pb::WorkHello,
     report: WorkerReport,
     meters: Meters,
+    readiness: Readiness,
 
     /// The runtime of the application.
     runtime: Handle,
@@ -77,7 +91,9 @@ pub(crate) struct Engine {
     open_backoff: Backoff,
 
     held: BTreeMap<LeaseId, HeldLease>,
-    free_slots: BTreeSet<usize>,
+    slots: Slots,
+    /// The leases that have arrived without a free slot, each with the time at which it is released.
+    waiting: VecDeque<(LeaseId, MonoInstant)>,
     ended_sender: UnboundedSender<(LeaseId, Settlement)>,
     ended: UnboundedReceiver<(LeaseId, Settlement)>,
     /// The time at which the last handler ended.
@@ -104,11 +120,17 @@ pub(crate) struct Engine {
 
 impl Engine {
     /// Starts an engine whose handlers run on the current runtime.
-    pub(crate) fn spawn(
+    pub(super) fn spawn(
         mut worker: Worker,
         handler: Arc<dyn Handler>,
         hello: pb::WorkHello,
-    ) -> WorkerHandle {
+        slots: Slots,
+        readiness: &Readiness,
+    ) -> EngineTask {
+        readiness.set(
+            &hello.queue,
+            Err((Code::NoQuorum, "it has not connected yet")),
+        );
         // With a child token, stopping this worker does not cancel the application's token, which others may use.
         worker.shutdown = worker.shutdown.child_token();
         // The span has the level `warn`, so that a log that contains only warnings still names the queue.
@@ -119,6 +141,8 @@ impl Engine {
             worker,
             Arc::clone(&handler),
             hello,
+            slots,
+            readiness.clone(),
             Arc::downgrade(&exit),
             &span,
         );
@@ -134,7 +158,7 @@ impl Engine {
             let _owned = owned;
             engine.await
         });
-        WorkerHandle {
+        EngineTask {
             shutdown,
             abort,
             task,
@@ -145,10 +169,11 @@ impl Engine {
         worker: Worker,
         handler: Arc<dyn Handler>,
         hello: pb::WorkHello,
+        slots: Slots,
+        readiness: Readiness,
         exit: Weak<ExitDelay>,
         span: &tracing::Span,
     ) -> Self {
-        let free_slots = (0..worker.slots).collect();
         let (ended_sender, ended) = mpsc::unbounded_channel();
         Self {
             meters: Meters::new(&hello.queue),
@@ -163,13 +188,15 @@ impl Engine {
             handler,
             hello,
             report: WorkerReport::default(),
+            readiness,
             session: None,
             link: None,
             opening: None,
             open_at: MonoInstant::default(),
             open_backoff: Backoff::default(),
             held: BTreeMap::new(),
-            free_slots,
+            slots,
+            waiting: VecDeque::new(),
             ended_sender,
             ended,
             ended_at: MonoInstant::default(),
@@ -189,13 +216,15 @@ impl Engine {
     /// Works until the worker shuts down, and then until the drain ends.
     async fn run(mut self) -> Result<WorkerReport, Error> {
         let mut aborted = std::pin::pin!(self.signals.abort.clone().cancelled_owned().fuse());
+        let slots_changed = Arc::clone(&self.slots.wake);
         loop {
             let now = clock::boottime();
             self.check_deadlines(now);
+            self.start_waiting(now);
             self.open(now);
             self.send_heartbeats(now);
             self.settle(now);
-            self.request_leases();
+            self.request_leases(now);
             self.spawn_handlers();
             if self.is_drained(now) {
                 break;
@@ -218,6 +247,7 @@ impl Engine {
                     }
                 }
                 () = tokio::time::sleep(wake) => {}
+                () = slots_changed.notified(), if self.slots.are_shared => {}
                 () = self.worker.shutdown.cancelled(), if self.drain_until.is_none() => self.drain(),
                 () = &mut aborted => {
                     (self.worker.drain, self.worker.grace) = (Duration::ZERO, Duration::ZERO);
@@ -225,6 +255,7 @@ impl Engine {
                 }
             }
         }
+        self.slots.request(Demand::default(), clock::boottime());
         self.close().await;
         self.worker.queue.check_running().map(|()| self.report)
     }
@@ -233,6 +264,13 @@ impl Engine {
     /// after an abort, because a runtime that has ended may still wait for blocking work, which must keep its leases.
     fn is_hung(&self) -> bool {
         self.monitor.is_hung() && !self.signals.abort.is_cancelled()
+    }
+
+    /// Publishes the state of the connection. A worker that shuts down is never ready again.
+    fn report_readiness(&self, state: Result<(), (Code, &str)>) {
+        if self.drain_until.is_none() {
+            self.readiness.set(&self.hello.queue, state);
+        }
     }
 
     fn send(&self, request: pb::WorkRequest) {
@@ -299,6 +337,7 @@ impl Engine {
                     ready: true,
                     ..ClusterInfo::default()
                 });
+                self.report_readiness(Ok(()));
                 self.heartbeats.sweep();
             }
             Err(error) => self.disconnected(&error, clock::boottime()),
@@ -322,6 +361,7 @@ impl Engine {
         let what = "the connection to the queue failed";
         self.open_at = now + self.open_backoff.failed(error, what);
         let reason = format!("{what}: {}", error.detail);
+        self.report_readiness(Err((Code::NoQuorum, &reason)));
         self.worker
             .status
             .send_replace(ClusterInfo::unready(reason));

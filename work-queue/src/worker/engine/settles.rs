@@ -26,7 +26,9 @@ impl Engine {
             let duration = self.ended_at.saturating_duration_since(started);
             self.meters.duration.record(duration);
             self.meters.running.decrement(1);
-            self.free_slots.insert(held.shared.slot);
+            if let Some(slot) = held.shared.slot.get() {
+                self.slots.free(*slot, duration);
+            }
             if settlement == Settlement::Release {
                 held.invalidate();
                 // The queue may have revoked the lease because the job stalled. A release does not count as a failed attempt, so
@@ -66,7 +68,7 @@ impl Engine {
             self.last_settle_number = number;
             self.settles
                 .insert(number, settle.iter().map(|settle| settle.lease).collect());
-            let credits = self.take_credits();
+            let credits = self.take_credits(now);
             self.send(pb::WorkRequest {
                 credits,
                 settle: Some(pb::WorkSettle {
