@@ -16,12 +16,17 @@ from rust.packages import list_features
 
 FEATURES = {"client": [], "node": [], "server": ["client"], "next-level": []}
 CLIENT, SERVER, HOOK = (f'#[cfg(feature = "{name}")]' for name in ("client", "server", "next-level"))
+# A struct that the documentation lists in a module, and its old path.
+GROUPED, OLD_PATH = "mod own { pub struct S(pub u8); } pub mod m { pub use super::own::S; }", "#[doc(hidden)] pub use own::S;"
 
 # Each case is a module before and after a change. A break also has a part of its message.
 BREAKING = {
     "removed": ("pub fn f() {}", "", "f: is missing"),
     "hidden": ("pub fn f() {}", "#[doc(hidden)] pub fn f() {}", "f: is missing"),
     "moved": ("pub struct S;", "pub mod m { pub struct S; }", "S: is missing"),
+    "lost_old_path": (GROUPED + OLD_PATH, GROUPED, "S: is missing"),
+    "changed_in_group": ("pub struct S(pub i8);", GROUPED + OLD_PATH, "S.0: lost `i8`"),
+    "hidden_everywhere": ("pub struct S;", "mod own { pub struct S; }" + OLD_PATH, "S: is missing"),
     "lost_alias": ("pub struct S; pub use S as T;", "pub struct S;", "T: is missing"),
     "split_alias": ("pub struct S; pub use S as T;", "pub struct S; pub struct T;", "T: lost `="),
     "parameter": ("pub fn f(_: u8) {}", "pub fn f(_: u16) {}", "lost `fn(u8)`"),
@@ -60,6 +65,7 @@ COMPATIBLE = {
         f"{CLIENT} pub mod m {{ pub struct S; pub fn f(_: S) {{}} }}",
         f"mod layer {{ pub mod m {{ pub struct S; pub fn f(_: S) {{}} }} }} {CLIENT} pub use layer::m;",
     ),
+    "grouped": ("pub struct S(pub u8);", GROUPED + OLD_PATH),
     "globbed": ("pub struct S;", "mod layer { pub struct S; } pub use layer::*;"),
     "shorter_path": ("pub mod m { pub struct S; }", "pub mod m { pub struct S; } pub use m::S;"),
     "grown": ("#[non_exhaustive] pub enum E { A }", "#[non_exhaustive] pub enum E { B, A }"),

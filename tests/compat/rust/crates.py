@@ -123,7 +123,7 @@ class Workspace:
         return "::".join([owner, *modules[:2], name])
 
     def exports(self) -> Iterator[Export]:
-        """Returns each documented path of each crate."""
+        """Returns each documented path of each crate, and the old paths of items that have moved into a module."""
         for crate in self.crates:
             root = Item(crate, crate.document["root"])
             if root.is_public:
@@ -135,10 +135,20 @@ class Workspace:
         yield export
         module = export.target
         if isinstance(module, Item) and module.kind == "module" and module not in parents:
-            for name, target, gate in self._children(module, ()):
+            for name, target, gate in (*self._children(module, ()), *self._old_paths(module)):
                 # Conditions in another crate refer to the features of that crate.
                 gate = export.gate + (gate if module.crate is export.crate else ())
                 yield from self._walk(Export(f"{export.path}::{name}", target, export.crate, gate), (*parents, module))
+
+    def _old_paths(self, parent: Item) -> Iterator[tuple[str, Item | str, Gate]]:
+        """Returns the hidden re-exports of what a module below `parent` documents under the same name."""
+        modules = [it for _, it, _ in self._children(parent, ()) if isinstance(it, Item) and it.kind == "module"]
+        grouped = {(name, target) for module in modules for name, target, _ in self._children(module, ())}
+        for item in parent.crate.items(parent.inner["items"]):
+            if item.kind == "use" and item.is_released and not item.is_public and item.inner["id"] is not None:
+                name, target = item.inner["name"], self.resolve(item.crate, item.inner["id"])
+                if (name, target) in grouped:
+                    yield name, target, item.gate
 
     def _children(self, parent: Item, globs: tuple[Item, ...]) -> Iterator[tuple[str, Item | str, Gate]]:
         for item in parent.crate.items(parent.inner["items" if parent.kind == "module" else "variants"]):
