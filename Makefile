@@ -163,6 +163,7 @@ bench: ## measure the work queue, with the Rust client, with HTTP, with its lead
 	$(TARGET)/release/quorate bench work-queue --steady
 	$(TARGET)/release/quorate bench work-queue --sharing
 	$(TARGET)/release/quorate bench work-queue --pipeline
+	$(TARGET)/release/quorate bench work-queue --tasks
 	$(TARGET)/release/quorate bench work-queue --sweep --plot $(TARGET)/sweep.svg
 	$(TARGET)/release/quorate bench pipeline
 	$(TARGET)/release/quorate bench election

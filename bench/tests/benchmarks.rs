@@ -331,6 +331,13 @@ fn a_pipeline_returns_each_item_once() {
 
 #[test]
 #[ignore = "takes long; `make test-full` runs it"]
+fn each_variant_of_the_typed_tasks_completes_its_jobs() {
+    let report = json(&["work-queue", "--tasks=1", "--nodes=1", "--jobs=500"]);
+    assert_eq!(report.as_array().unwrap().len(), 4);
+}
+
+#[test]
+#[ignore = "takes long; `make test-full` runs it"]
 fn a_pipeline_of_commands_has_the_results_of_xargs_and_frees_its_intermediate_files() {
     let sizes = [
         "--small-files=5",

@@ -18,6 +18,7 @@ mod refusals;
 mod sharing;
 mod steady;
 mod sweep;
+mod tasks;
 mod tracing;
 pub(crate) mod transport;
 
@@ -62,6 +63,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
   quorate bench work-queue --sharing
   quorate bench work-queue --tracing
   quorate bench work-queue --pipeline
+  quorate bench work-queue --tasks
   quorate bench work-queue --sweep --plot sweep.svg
 
 Accounts for every acknowledged job, by the number in its payload.
@@ -87,6 +89,10 @@ pub(crate) struct Experiment {
     /// Measure a pipeline of five stages, and compare it with plain enqueues
     #[arg(long, conflicts_with_all = ["deep", "sweep", "sharing", "seconds", "backlog", "kill_leader", "http", "grpc"])]
     pipeline: bool,
+    /// Compare the typed tasks of the Rust library with its plain worker, in this many rounds
+    #[arg(long, value_name = "ROUNDS", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u32).range(1..=100),
+        conflicts_with_all = ["deep", "sweep", "sharing", "tracing", "pipeline", "steady", "against", "seconds", "backlog", "kill_leader", "http", "grpc", "connections"])]
+    tasks: Option<u32>,
     /// Enqueue and complete this many jobs per second for --seconds, by default 60, and show refusals, memory and disk over time
     #[arg(long, value_name = "RATE", num_args = 0..=1, default_missing_value = "5000", value_parser = clap::value_parser!(u32).range(1..=1_000_000),
         conflicts_with_all = ["deep", "sweep", "sharing", "tracing", "pipeline", "jobs", "backlog", "kill_leader", "rate", "grpc"])]
@@ -252,6 +258,10 @@ impl Experiment {
         if self.pipeline {
             let rates = crate::block_on(pipeline::measure(load))?;
             return format.print(&rates, |rates| pipeline::table(rates, self.aims));
+        }
+        if let Some(rounds) = self.tasks {
+            let rates = crate::block_on(tasks::measure(load, rounds))?;
+            return format.print(&rates, |rates| tasks::table(rates, self.aims));
         }
         if let Some(point_ms) = self.sweep {
             let report = crate::block_on(sweep::measure(load, point_ms))?;
