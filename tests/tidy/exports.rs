@@ -2,7 +2,10 @@
 
 #[test]
 fn exported_types_of_the_work_queue_can_grow() {
-    let lib = include_str!("../../work-queue/src/lib.rs");
+    let lib = concat!(
+        include_str!("../../work-queue/src/lib.rs"),
+        include_str!("../../work-queue/src/topics.rs"),
+    );
     let exported: Vec<&str> = lib
         .split(|letter: char| !letter.is_alphanumeric())
         .collect();

@@ -3,19 +3,27 @@
 
 use super::layers::imports;
 
-/// Returns the modules and the other names that the root of a crate hides.
+/// Returns the modules and the other names that the root of a crate hides, except those that the queue lists in its modules.
 fn hidden_names(lib: &str) -> Vec<&str> {
-    let mut names = Vec::new();
-    for item in lib.split("#[doc(hidden)]\npub ").skip(1) {
-        let declaration = item.split(';').next().unwrap();
-        let exported = declaration.rsplit([':', ' ']).next().unwrap();
-        assert!(
-            !declaration.contains('{'),
-            "hide one name at a time: {declaration}"
-        );
-        names.push(exported);
-    }
-    names
+    let topics = include_str!("../../work-queue/src/topics.rs");
+    let listed: Vec<&str> = topics
+        .split("pub use ")
+        .skip(1)
+        .flat_map(declared)
+        .collect();
+    let items = lib.split("#[doc(hidden)]\npub ").skip(1);
+    let has_topics = lib.contains("mod topics;");
+    items
+        .flat_map(declared)
+        .filter(|name| !(has_topics && listed.contains(name)))
+        .collect()
+}
+
+/// Returns the names that the first declaration in the code introduces.
+fn declared(code: &str) -> impl Iterator<Item = &str> {
+    let paths = code.split(';').next().unwrap().split([',', '}']);
+    let names = paths.map(|path| path.trim().rsplit([':', ' ', '{']).next().unwrap());
+    names.filter(|name| !name.is_empty())
 }
 
 /// Returns the hidden names of a crate that the code uses.
@@ -29,8 +37,7 @@ fn hidden_imports(code: &str, name: &str, lib: &str) -> Vec<String> {
 
 #[test]
 fn a_hidden_import_is_found_in_each_form() {
-    let lib =
-        "#[doc(hidden)]\npub mod agent;\n#[doc(hidden)]\npub use event::Events;\npub mod open;";
+    let lib = "#[doc(hidden)]\npub mod agent;\n#[doc(hidden)]\npub use event::{Events, Other};\npub mod open;";
     let code = "use other::{open, agent::run};\nuse crate::agent;\nfn f(_: other::Events) {}";
     assert_eq!(hidden_imports(code, "other", lib), ["agent", "Events"]);
 }

@@ -411,8 +411,8 @@ impl BatchState {
 
 /// A batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 #[must_use = "the batch may be dead or cancelled; check its `state`"]
+#[non_exhaustive]
 pub struct BatchView {
     pub id: BatchId,
     /// Key of the batch. Creating a batch with the same key returns this one, unless it was cancelled.
