@@ -44,13 +44,15 @@ pub use quorate_core::client::{BearerToken, Config as ClientConfig};
 pub use quorate_core::error::{Code, Error, Hint, Kind, Reason};
 #[cfg(feature = "node")]
 pub use quorate_core::node::{Config as NodeConfig, StartError};
+#[cfg(feature = "server")]
+pub use quorate_core::runtime::{ApiAddresses, ApiConfig};
 #[cfg(any(feature = "client", feature = "node"))]
 pub use quorate_core::tls::CertFiles;
 pub use quorate_core::trace::enable_spans;
 pub use quorate_core::types::{FencingToken, LogTime, MonoInstant, Name, NodeId};
 #[cfg(feature = "node")]
 pub use quorate_core::{
-    service::{ChangeRequest, NewMember},
+    service::{ChangeRequest, ClusterService, NewMember},
     types::Principal,
 };
 #[doc(inline)]

@@ -4,6 +4,7 @@
 mod cluster;
 mod container;
 mod contract;
+mod embedded;
 mod faults;
 mod full;
 mod guards;

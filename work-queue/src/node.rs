@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::Origin;
 use quorate_core::node::{LogStore, Node, Store};
+use quorate_core::standalone::STORE;
 use quorate_core::types::Name;
 use search::Search;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub fn open_store(
             Some(("postgres" | "postgresql", _))
         ),
         InvalidArgument,
-        "the work queue can keep its log only in PostgreSQL; write the store as postgres://USER@HOST/DATABASE, or remove QUORATE_STORE"
+        "the work queue can keep its log only in PostgreSQL; write the store as postgres://USER@HOST/DATABASE, or remove {STORE}"
     );
     #[cfg(feature = "postgres-log")]
     return Ok(Arc::new(quorate_store_postgres::PostgresLog::open(

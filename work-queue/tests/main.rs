@@ -6,6 +6,7 @@ extern crate quorate_queue_contract;
 
 mod client;
 mod contract;
+mod embedded;
 mod events;
 mod forwarding;
 mod handlers;
@@ -17,6 +18,7 @@ mod producer;
 mod sharing;
 mod streams;
 mod surface;
+mod tasks;
 mod worker;
 
 use quorate_queue_contract::container;

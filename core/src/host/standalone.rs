@@ -50,6 +50,27 @@ pub const JOIN: Setting = Setting("QUORATE_JOIN", "NodeConfig::joining");
 /// The remedy if the data of a node can no longer be used.
 pub const REPLACE_NODE: &str = "do not edit the data directory, and keep it; if the other nodes are a majority, start this one \
     with another, empty directory, and admit it with `quorate cluster replace` (see docs/troubleshooting.md)";
+/// Follows a message that names a command for a running cluster, which can reach an application only if that serves its API.
+#[cfg(feature = "replica")]
+pub(crate) const NEEDS_API: Setting = Setting(
+    "",
+    ". The command needs a member that serves its API, with Queue::serve_api or Election::serve_api (feature server); \
+     without one, call change() on administration() of a member",
+);
+/// Follows the advice to run `quorate cluster upgrade`.
+#[doc(hidden)]
+pub const OR_UPGRADE: Setting = Setting(
+    "",
+    ", or set NodeConfig::upgrade_automatically in embedded replicas",
+);
+/// The database of the log.
+#[doc(hidden)]
+pub const STORE: Setting = Setting("QUORATE_STORE", "NodeConfig::store");
+/// The place of scheduled backups.
+#[cfg(feature = "replica")]
+pub(crate) const BACKUP: Setting = Setting("QUORATE_BACKUP", "NodeConfig::backup");
+/// The roles of the clients of an API.
+pub(crate) const ROLES_FILE: Setting = Setting("QUORATE_ROLES_FILE", "the roles file");
 /// The remedy if a cluster can never elect a leader again, without which no member can be replaced.
 #[doc(hidden)]
 pub const LOST_MAJORITY: &str = "if a majority of the voters has lost its data, run `quorate cluster unsafe-recover` on a survivor, \

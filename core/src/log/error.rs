@@ -3,19 +3,32 @@
 use super::frame::Broken;
 use crate::codec::CodecError;
 use crate::planted;
-use crate::standalone::REPLACE_NODE;
+use crate::standalone::{NEEDS_API, REPLACE_NODE};
 use crate::types::{LogIndex, NodeId};
 use crate::value::DiskBug;
 use rustix::io::Errno;
 use std::io;
 
+/// The `owner` in [`LogError::InUse`] if this process has the lock.
+#[doc(hidden)]
+pub const THIS_PROCESS: &str = " in this process";
+
+/// Names the user of a directory, and says how to end it.
+fn describe_user(owner: &str) -> String {
+    if owner == THIS_PROCESS {
+        format!(
+            "another replica{owner}; call shutdown() on its queue or election, or drop all handles and workers of it"
+        )
+    } else {
+        format!("another process{owner}; stop that process")
+    }
+}
+
 /// A failure of the log on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// Another process uses the directory.
-    #[error(
-        "the data directory {dir} is in use by another process{owner}; stop that process, or give this node a separate directory"
-    )]
+    /// Another process uses the directory, or another node in this one.
+    #[error("the data directory {dir} is in use by {}, or give this node a separate directory", describe_user(.owner))]
     InUse {
         /// The directory.
         dir: String,
@@ -31,7 +44,7 @@ pub enum LogError {
         file: String,
     },
     /// Synced data is damaged or missing.
-    #[error("{file} is corrupt at byte {offset}: {what}; {REPLACE_NODE}")]
+    #[error("{file} is corrupt at byte {offset}: {what}; {REPLACE_NODE}{NEEDS_API}")]
     Corrupt {
         /// The file.
         file: String,

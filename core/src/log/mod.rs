@@ -45,6 +45,8 @@ pub use backup::BackupHeader;
 pub(crate) use backup::{BackupCheck, BackupReader, undecodable};
 pub use disk::{Disk, DiskFile};
 pub use error::LogError;
+#[doc(hidden)]
+pub use error::THIS_PROCESS;
 pub use identity::Identity;
 pub use memory::{MemDisk, MemFile};
 pub(crate) use names::snapshot_index;

@@ -2,7 +2,7 @@
 
 use super::closer::Closer;
 use super::names::{self, IDENTITY, Kind};
-use super::{Disk, DiskFile, LogError};
+use super::{Disk, DiskFile, LogError, THIS_PROCESS};
 use crate::replica::Space;
 use crate::system;
 use rustix::fs::{FlockOperation, flock};
@@ -10,7 +10,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// The file that the process locks while it uses the directory. It contains the PID for error messages.
 const LOCK: &str = "lock";
@@ -20,6 +20,12 @@ const RESERVE_BYTES_MAX: u64 = 64 << 20;
 const SLOW_REMOVAL_BYTES: u64 = 4 << 20;
 /// A directory in the root of every ext file system. The data directory can be the root of a volume.
 const LOST_AND_FOUND: &str = "lost+found";
+
+/// The lock files that this process has locked. The PID in a file cannot show this, because containers often share one.
+static LOCKED: Mutex<Vec<FileId>> = Mutex::new(Vec::new());
+
+/// The device and the inode of a file.
+type FileId = (u64, u64);
 
 /// A directory of the file system. It is locked until the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -33,14 +39,22 @@ struct Inner {
     /// The open directory, for syncs.
     handle: File,
     /// The locked file. The kernel unlocks it when the process ends.
-    lock: File,
+    _lock: Lock,
     closer: Closer,
 }
 
-impl Drop for Inner {
+#[derive(Debug)]
+struct Lock {
+    file: File,
+    id: FileId,
+}
+
+impl Drop for Lock {
     fn drop(&mut self) {
+        let mut locked = crate::lock(&LOCKED);
+        locked.retain(|id| *id != self.id);
         // Closing the file is not enough while another thread starts a process, which has a copy of it until its `exec`.
-        let _ = flock(&self.lock, FlockOperation::Unlock);
+        let _ = flock(&self.file, FlockOperation::Unlock);
     }
 }
 
@@ -64,7 +78,7 @@ impl RealDisk {
             inner: Arc::new(Inner {
                 dir: dir.to_owned(),
                 handle,
-                lock,
+                _lock: lock,
                 closer: Closer::default(),
             }),
         })
@@ -187,7 +201,7 @@ fn list(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn lock(dir: &Path) -> Result<File, LogError> {
+fn lock(dir: &Path) -> Result<Lock, LogError> {
     let failed = |error| LogError::io(format!("cannot lock {}", dir.display()), error);
     let mut file = OpenOptions::new()
         .create(true)
@@ -197,8 +211,17 @@ fn lock(dir: &Path) -> Result<File, LogError> {
         .mode(0o600)
         .open(dir.join(LOCK))
         .map_err(failed)?;
+    let metadata = file.metadata().map_err(failed)?;
+    let id = (metadata.dev(), metadata.ino());
+    let mut locked = crate::lock(&LOCKED);
+    if locked.contains(&id) {
+        return Err(LogError::InUse {
+            dir: dir.display().to_string(),
+            owner: THIS_PROCESS.to_owned(),
+        });
+    }
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => {}
+        Ok(()) => locked.push(id),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut owner = String::new();
             // The PID is optional, because it is only part of the message.
@@ -213,12 +236,13 @@ fn lock(dir: &Path) -> Result<File, LogError> {
         }
         Err(error) => return Err(failed(error.into())),
     }
+    drop(locked);
     // The PID is optional, so that a node can start on a full disk.
     let _ = file
         .set_len(0)
         .and_then(|()| file.rewind())
         .and_then(|()| writeln!(file, "{}", std::process::id()));
-    Ok(file)
+    Ok(Lock { file, id })
 }
 
 impl Disk for RealDisk {
@@ -346,12 +370,7 @@ mod tests {
         let disk = RealDisk::open(&path).unwrap();
         let refused = RealDisk::open(&path).unwrap_err();
         assert!(matches!(&refused, LogError::InUse { .. }), "{refused}");
-        assert!(
-            refused
-                .to_string()
-                .contains(&std::process::id().to_string()),
-            "{refused}"
-        );
+        assert!(refused.to_string().contains("in this process"), "{refused}");
         let clone = disk.clone();
         drop(disk);
         assert!(RealDisk::open(&path).is_err(), "a clone still holds it");
@@ -359,11 +378,23 @@ mod tests {
         assert!(RealDisk::open(&path).is_ok());
     }
 
+    /// The processes of two containers that share a volume often both have the PID 1.
+    #[test]
+    fn another_process_is_recognized_although_it_has_the_same_pid() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(RealDisk::open(dir.path()).unwrap());
+        let other = File::open(dir.path().join(LOCK)).unwrap();
+        flock(&other, FlockOperation::NonBlockingLockExclusive).unwrap();
+        let refused = RealDisk::open(dir.path()).unwrap_err().to_string();
+        let expected = format!("another process (pid {})", std::process::id());
+        assert!(refused.contains(&expected), "{refused}");
+    }
+
     #[test]
     fn a_process_that_is_starting_does_not_keep_the_lock() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(dir.path()).unwrap();
-        let _inherited = disk.inner.lock.try_clone().unwrap();
+        let _inherited = disk.inner._lock.file.try_clone().unwrap();
         drop(disk);
         RealDisk::open(dir.path()).unwrap();
     }

@@ -11,12 +11,13 @@
 //!
 //! **Admission.** If the members of an existing cluster do not include a node's disk, the node is new or has lost its data. It
 //! must not vote, because it may have lost entries that it acknowledged (Ongaro 2014, section 3.8). If it is configured to
-//! join, it repeats its request until an operator has added it.
+//! join, it repeats its request until an operator has added it. So does an embedded node, whose configuration is code: a lost
+//! volume must not need a new build of the application.
 
 use super::Config;
 use super::peers::{Answers, ClusterMembership, Peers, members_of};
 use crate::replica::{Member, Members, Role, id_from_wire};
-use crate::standalone::{JOIN, LOST_MAJORITY, PEERS};
+use crate::standalone::{JOIN, LOST_MAJORITY, NEEDS_API, PEERS};
 use crate::types::{ClusterId, DiskId, NodeId};
 use std::time::Duration;
 
@@ -80,12 +81,17 @@ pub(super) async fn bootstrap(
                 .filter(|_| answers.is_empty())
                 .unwrap_or(reason),
         };
+        let is_outside = peers.membership().borrow().joins.is_some();
         if reason != last {
-            tracing::info!(reason, "waiting to become a member of a cluster");
+            if is_outside && config.join.is_none() {
+                tracing::error!(reason, "this node waits for an operator to admit it");
+            } else {
+                tracing::info!(reason, "waiting to become a member of a cluster");
+            }
             waiting(&reason);
             last = reason;
         }
-        tokio::time::sleep(if config.join.is_some() {
+        tokio::time::sleep(if is_outside || config.join.is_some() {
             PAUSE_JOINING
         } else {
             PAUSE
@@ -233,32 +239,33 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
                 old.raft_id
             ),
             format!(
-                "`quorate cluster replace {} {address}`, which needs a leader; {LOST_MAJORITY}",
+                "`quorate cluster replace {} {address}`, which needs a leader{NEEDS_API}; {LOST_MAJORITY}",
                 old.raft_id
             ),
         ),
         None => (
             format!("this node is not a member of cluster {cluster}. To admit it,"),
-            format!("`quorate cluster add {address}`"),
+            format!("`quorate cluster add {address}`{NEEDS_API}"),
         ),
     };
     let is_automatic = config
         .stateful_set
         .as_ref()
         .is_some_and(|it| it.changes_members);
-    match config.join {
-        Some(_) if is_automatic => BootstrapRound::NotAdmitted(
-            cluster,
-            format!(
-                "this node has an empty data directory; the leader of cluster {cluster} admits it when the other members are a \
-                 healthy majority; {LOST_MAJORITY}"
-            ),
-        ),
-        Some(_) => BootstrapRound::NotAdmitted(cluster, format!("{problem} run {command}")),
-        None => {
-            BootstrapRound::Refused(format!("{problem} start it with {JOIN}, and run {command}"))
-        }
+    if config.join.is_none() && !config.is_embedded {
+        return BootstrapRound::Refused(format!(
+            "{problem} start it with {JOIN}, and run {command}"
+        ));
     }
+    let reason = if is_automatic {
+        format!(
+            "this node has an empty data directory; the leader of cluster {cluster} admits it when the other members are a \
+             healthy majority; {LOST_MAJORITY}"
+        )
+    } else {
+        format!("{problem} run {command}")
+    };
+    BootstrapRound::NotAdmitted(cluster, reason)
 }
 
 fn list(nodes: &[NodeId]) -> String {

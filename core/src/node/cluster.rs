@@ -9,13 +9,19 @@ use crate::machine::StateMachine;
 use crate::replica::store::no_members;
 use crate::replica::{Change, Control, Member, Members, Request, Response, Role, id_from_wire};
 use crate::service::{BackupStream, ClusterService, TIMEOUT_DEFAULT};
-use crate::standalone::JOIN;
+use crate::standalone::Setting;
 use crate::types::{ClusterId, DiskId, NodeId, Principal};
 use async_trait::async_trait;
 use quorate_proto::cluster::{ChangeRequest, ExamineResponse, GetResponse, NewMember};
 use quorate_proto::peer::HelloResponse;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+
+/// The settings with which a new node finds this cluster.
+const JOIN_MEMBERS: Setting = Setting(
+    "QUORATE_JOIN set to the members of this cluster",
+    "NodeConfig::joining, with members of this cluster among its peers",
+);
 
 /// The limit on the new members in one request.
 const NEW_MEMBERS_MAX: usize = 5;
@@ -176,9 +182,7 @@ impl<M: StateMachine> Node<M> {
             }
             tokio::time::sleep(NEW_NODE_PAUSE).await;
         };
-        let remedy = format!(
-            "start it with an empty data directory and with {JOIN} set to the members of this cluster"
-        );
+        let remedy = format!("start it with an empty data directory and with {JOIN_MEMBERS}");
         let invalid = |problem: String| Error::invalid(format!("the node at {peer} {problem}"));
         let response = response
             .map_err(|problem| invalid(format!("{problem}; {remedy}, and name its peer port")))?;

@@ -57,6 +57,9 @@ pub struct Config {
     /// The StatefulSet to which this node belongs.
     #[doc(hidden)]
     pub stateful_set: Option<super::StatefulSet>,
+    /// Whether the node is part of an application.
+    #[doc(hidden)]
+    pub is_embedded: bool,
     /// The certificates of the API in this process. The node only reports them, like `api_connections_max`, to `quorate doctor`.
     pub(crate) api_tls: Option<CertFiles>,
     pub(crate) api_connections_max: u32,
@@ -119,6 +122,7 @@ impl Config {
             store_poll: crate::replica::store::POLL_INTERVAL,
             segment_bytes: crate::log::SEGMENT_BYTES,
             stateful_set: None,
+            is_embedded: false,
             api_tls: None,
             api_connections_max: 0,
         }
@@ -193,6 +197,9 @@ pub enum StartError {
         /// The error of the system.
         error: std::io::Error,
     },
+    /// An address for the API is in use, does not belong to this host, or cannot be resolved.
+    #[error("{0}")]
+    ApiListen(String),
     /// The data directory is unusable.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -224,7 +231,10 @@ impl StartError {
     pub fn is_configuration(&self) -> bool {
         match self {
             Self::Store(error) => !error.retryable(),
-            other => !matches!(other, Self::Thread(_) | Self::Listen { .. }),
+            other => !matches!(
+                other,
+                Self::Thread(_) | Self::Listen { .. } | Self::ApiListen(_)
+            ),
         }
     }
 }

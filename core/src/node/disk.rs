@@ -8,7 +8,7 @@ use crate::log::values::{SnapshotFiles, ValueFiles, describe};
 use crate::log::{Disk, Log, LogError};
 use crate::machine::StateMachine;
 use crate::replica::{Input, LogWrite, RestoredState, SnapshotJob, SnapshotMeta, SnapshotRestore};
-use crate::standalone::REPLACE_NODE;
+use crate::standalone::{NEEDS_API, REPLACE_NODE};
 use crate::value::Unwritten;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -255,7 +255,7 @@ pub(super) fn restore<M: StateMachine, D: Disk>(
     let mut restore = SnapshotRestore::new(meta);
     for slice in slices {
         let unreadable =
-            |error| StartError::Config(format!("{}; {REPLACE_NODE}", describe(&error)));
+            |error| StartError::Config(format!("{}; {REPLACE_NODE}{NEEDS_API}", describe(&error)));
         restore.slice(&slice.map_err(unreadable)?)?;
         restore
             .check_memory(memory_bytes)

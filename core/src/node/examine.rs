@@ -27,7 +27,9 @@ const STEP_REPORTED: Duration = Duration::from_secs(24 * 60 * 60);
 /// The settings and observations that a node reports.
 pub(super) struct Examiner {
     /// Locked while the host is examined, so that a disk that does not respond blocks only one thread.
-    host: Arc<Mutex<HostSettings>>,
+    pub(super) host: Arc<Mutex<HostSettings>>,
+    #[cfg(feature = "server")]
+    pub(super) peer_tls: Option<crate::tls::CertFiles>,
     peers: BTreeMap<NodeId, String>,
     /// Whether this node would create a cluster of one node if its data directory were empty.
     starts_alone: bool,
@@ -59,6 +61,8 @@ impl Examiner {
         };
         Self {
             host: Arc::new(Mutex::new(host)),
+            #[cfg(feature = "server")]
+            peer_tls: config.peer_tls.clone(),
             peers: config
                 .store
                 .as_ref()
@@ -88,7 +92,7 @@ impl Examiner {
         }
     }
 
-    /// Updates the metric of the log time. It also logs when a large offset begins and ends, because an embedded node has no hints.
+    /// Updates the metric of the log time. It also logs when a large offset begins and ends, because an embedded node may have no hints.
     pub(super) fn record_log_time(&self, offset: Option<LogTimeOffset>) {
         let Some(offset) = offset else {
             return;

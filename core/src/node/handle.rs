@@ -2,6 +2,7 @@
 
 use super::backup::Backups;
 use super::driver::{Applied, DriverInput};
+use super::embedded::Embedding;
 use super::examine::Examiner;
 use super::mailbox::{Mailbox, Refused};
 use super::peers::Peers;
@@ -52,6 +53,7 @@ pub(super) struct Shared<M: StateMachine> {
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
     pub(super) backups: Backups,
     pub(super) examiner: Examiner,
+    pub(super) embedding: Embedding,
     /// The name of the store that has the log, if there is one.
     pub(super) store: Option<String>,
     /// One permit for each request in flight to the replica of this node.
@@ -80,6 +82,7 @@ impl<M: StateMachine> Shared<M> {
     /// Ends the tasks and, through the driver, the threads.
     pub(super) fn stop(&self) {
         self.stopping.cancel();
+        self.embedding.leaving.cancel();
         self.mailbox.close();
         self.backups.close();
     }

@@ -13,7 +13,7 @@ use crate::log::{self, Identity, Log};
 use crate::machine::StateMachine;
 use crate::output::{self, Destination};
 use crate::replica::{self, Engine, HardState, LogEntry, LogWrite, Medium, Members, Replica};
-use crate::standalone::PEERS;
+use crate::standalone::{NEEDS_API, PEERS};
 use crate::types::{ClusterId, GroupId, NodeId};
 use crate::{clock, lock, random};
 use std::collections::HashMap;
@@ -189,7 +189,7 @@ fn adopt_members<M: StateMachine>(
         .filter(is_unknown)
         .filter(|peer| **peer != config.node)
     {
-        tracing::warn!(target: LOG_TARGET, %peer, "{PEERS} names a node that is not a member; `quorate cluster add` admits it");
+        tracing::warn!(target: LOG_TARGET, %peer, "{PEERS} names a node that is not a member; `quorate cluster add` admits it{NEEDS_API}");
     }
     shared
         .peers

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::log::values::View;
 use crate::machine::StateMachine;
 use crate::replica::{Response, Unloaded};
-use crate::standalone::REPLACE_NODE;
+use crate::standalone::{NEEDS_API, REPLACE_NODE};
 use crate::value::{Lack, Unreadable, ValueRef, ValueSource as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl<M: StateMachine> Load<M> {
             match &result {
                 Ok(()) => break,
                 Err(missing @ Unreadable::Missing(_)) if is_first_view => {
-                    let reason = format!("{missing} or wrong; {REPLACE_NODE}");
+                    let reason = format!("{missing} or wrong; {REPLACE_NODE}{NEEDS_API}");
                     shared.mailbox.push(DriverInput::Fatal(reason));
                     return None;
                 }

@@ -22,9 +22,11 @@ pub mod backup;
 mod bootstrap;
 mod cluster;
 mod config;
+mod data_dir;
 mod describe;
 mod disk;
 mod driver;
+mod embedded;
 mod examine;
 mod handle;
 mod host;
@@ -45,6 +47,8 @@ mod upkeep;
 pub use crate::replica::Control;
 pub use config::{Config, StartError, Store};
 pub use driver::Applied;
+#[doc(hidden)]
+pub use embedded::{Call, OpenWork};
 pub use handle::Node;
 pub use host::HostSettings;
 #[doc(hidden)]

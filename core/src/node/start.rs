@@ -3,7 +3,9 @@
 use super::any_disk::AnyDisk;
 use super::backup::{Backups, Scheduler};
 use super::config::{Config, StartError};
+use super::data_dir;
 use super::driver::DriverInput;
+use super::embedded::{self, Embedding};
 use super::examine::Examiner;
 use super::handle::{Node, REQUESTS_MAX, Shared, StopOnDrop};
 use super::launch::{self, OpenedDataDir};
@@ -14,7 +16,7 @@ use crate::background;
 use crate::clock;
 use crate::lock;
 use crate::log::values::{Sizes, ValueFiles};
-use crate::log::{self, Disk as _, Identity, Log, MemDisk, RealDisk};
+use crate::log::{self, Disk as _, Identity, Log, MemDisk};
 use crate::machine::StateMachine;
 use crate::memory;
 use crate::replica::{Input, Member, Role};
@@ -50,7 +52,7 @@ const LAST_RESPONSES_MAX: Duration = Duration::from_secs(1);
 
 /// The time for which a shutdown waits for connections and disk operations to end. They usually end immediately, but reading a
 /// large snapshot can take longer.
-const TASKS_MAX: Duration = Duration::from_secs(10);
+pub(super) const TASKS_MAX: Duration = Duration::from_secs(10);
 
 impl<M: StateMachine> Node<M> {
     /// Starts a node on the [`background`] runtime. Returns when its data directory is verified and its peer port is bound.
@@ -65,15 +67,8 @@ impl<M: StateMachine> Node<M> {
         }
         let started = background::spawn(async move {
             let tasks = TaskTracker::new();
-            let disk = match config.data_dir.clone() {
-                Some(dir) => {
-                    let open_dir = move || {
-                        log::reject_prerelease(&dir).map_err(StartError::Config)?;
-                        super::store::reject_caches(&dir).map_err(StartError::Config)?;
-                        Ok(RealDisk::open(&dir)?)
-                    };
-                    AnyDisk::Real(blocking(&tasks, open_dir).await?)
-                }
+            let disk = match &config.data_dir {
+                Some(dir) => AnyDisk::Real(data_dir::open(dir, &tasks).await?),
                 None => AnyDisk::Memory(MemDisk::default()),
             };
             start_on(config, disk, tasks).await
@@ -96,6 +91,7 @@ impl<M: StateMachine> Node<M> {
     /// directory and the peer port are then free for the next start.
     pub async fn shutdown(&self) {
         Box::pin(self.wait_until_spare()).await;
+        self.shared.embedding.close_apis().await;
         self.transfer_leadership().await;
         let shared = &self.shared;
         shared.stop();
@@ -190,7 +186,11 @@ async fn start_on<M: StateMachine>(
     let (shared, internal) = (&node.shared, Node::internal(&node.shared));
     shared.backups.use_files(opened.values.clone());
     if let Some(dir) = config.data_dir.clone() {
-        shared.spawn(super::storage::watch(dir, shared.examiner.storage.clone()));
+        shared.spawn(super::storage::watch(
+            dir.clone(),
+            shared.examiner.storage.clone(),
+        ));
+        data_dir::register(&dir, shared);
     }
     let values = opened.values.clone();
     shared.spawn(super::storage::watch_usage(internal.clone(), values));
@@ -264,6 +264,7 @@ impl Parts {
             events: broadcast::Sender::new(EVENTS_MAX),
             backups: Backups::default(),
             examiner: Examiner::new(config),
+            embedding: Embedding::default(),
             store,
             permits: Semaphore::new(REQUESTS_MAX),
             last_request: AtomicU64::new(0),
@@ -278,6 +279,9 @@ impl Parts {
         }
         let watched = Arc::clone(&shared);
         shared.spawn(async move { watched.examiner.watch_clock().await });
+        if config.is_embedded {
+            shared.spawn(embedded::record_first_readiness(Arc::clone(&shared)));
+        }
         if let Some(scheduler) = self.scheduler {
             shared.spawn(scheduler.run(Node::internal(&shared)));
         }

@@ -31,7 +31,7 @@ const DISCARD_AFTER: u32 = 5;
 const CONTACT_MS_MAX: u64 = 500;
 
 /// The limit on the response time of the other members, for a node that is about to stop.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub(super) const HELLO_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The pods that a StatefulSet should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

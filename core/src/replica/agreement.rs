@@ -9,7 +9,7 @@ use super::members::Role;
 use super::replica::Replica;
 use super::step::HEARTBEATS_BEFORE_HALT;
 use crate::machine::StateMachine;
-use crate::standalone::REPLACE_NODE;
+use crate::standalone::{NEEDS_API, REPLACE_NODE};
 use crate::types::{LogIndex, NodeId};
 use quorate_proto::peer::{RaftMessage, StateHash};
 use raft::eraftpb::MessageType;
@@ -87,7 +87,7 @@ impl<M: StateMachine> Replica<M> {
         };
         self.group.halt(format!(
             "the state of this replica differs from that of a majority after entry {index} \
-             ({ours:016x}, not {theirs:016x}); {REPLACE_NODE}"
+             ({ours:016x}, not {theirs:016x}); {REPLACE_NODE}{NEEDS_API}"
         ));
     }
 }

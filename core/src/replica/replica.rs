@@ -17,7 +17,7 @@ use super::vote_restriction::VoteRestriction;
 use super::window::Window;
 use super::wire;
 use crate::machine::StateMachine;
-use crate::standalone::REPLACE_NODE;
+use crate::standalone::{NEEDS_API, REPLACE_NODE};
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use raft::eraftpb::ConfState;
 use raft::{RawNode, StateRole};
@@ -294,7 +294,7 @@ impl<M: StateMachine> Replica<M> {
 }
 
 fn inconsistent(what: impl fmt::Display) -> String {
-    format!("the log is inconsistent: {what}; {REPLACE_NODE}")
+    format!("the log is inconsistent: {what}; {REPLACE_NODE}{NEEDS_API}")
 }
 
 /// Returns the last committed configuration in the log, or `members` if that is newer.
@@ -339,7 +339,7 @@ fn window_of(
     let commit = hard_state.commit.max(LogIndex(base.0));
     if commit.0 > last.0 {
         return Err(format!(
-            "the log ends at entry {}, but entry {commit} was committed, so entries were lost; {REPLACE_NODE}",
+            "the log ends at entry {}, but entry {commit} was committed, so entries were lost; {REPLACE_NODE}{NEEDS_API}",
             last.0
         ));
     }

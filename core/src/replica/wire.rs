@@ -7,7 +7,7 @@
 
 use super::members::{Bug, Members, Role};
 use super::output::{LogEntry, SnapshotMeta};
-use crate::standalone::REPLACE_NODE;
+use crate::standalone::{NEEDS_API, REPLACE_NODE};
 use crate::types::{ClusterId, GroupId, LogIndex, NodeId, Term};
 use crate::{codec, planted};
 use bytes::Bytes;
@@ -102,7 +102,7 @@ pub(super) fn check(
         MessageType::MsgHeartbeat if m.term >= view.term && m.commit > view.last => {
             return Err(Refusal::Fatal(format!(
                 "the leader of term {} relies on entry {}, which this node acknowledged, but the log of this node ends at {}: \
-                 it lost synced data; {REPLACE_NODE}",
+                 it lost synced data; {REPLACE_NODE}{NEEDS_API}",
                 m.term, m.commit, view.last
             )));
         }

@@ -12,7 +12,7 @@ use super::monitor::{self, Monitor};
 use super::serve::Server;
 use super::settings::{Pattern, Settings};
 use super::shutdown::Shutdown;
-use super::{ProcessRole, health, problem, telemetry};
+use super::{ProcessRole, health, ops, problem, telemetry};
 use crate::connections::MEMORY_SHARE;
 use crate::service::ClusterInfo;
 use crate::tls::listener::ListenerTls;
@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tonic_health::server::HealthReporter;
+use tracing::Level;
 
 /// The grace period divided by this number is reserved for the shutdown of the service.
 const STOP_SHARE: u32 = 4;
@@ -177,10 +178,7 @@ async fn serve<F: Future<Output = Result<StartedService, Failure>>>(
             return Ok(());
         }
     };
-    if let Some(dashboard) = service.dashboard {
-        service.api = service.api.merge(container.open_dashboard(dashboard));
-    }
-    container.report_running(health_reporter, service.grpc_services);
+    container.run(&mut service, health_reporter);
     let outcome = container
         .follow(&mut service.status, service.api, shutdown, serving)
         .await;
@@ -189,12 +187,14 @@ async fn serve<F: Future<Output = Result<StartedService, Failure>>>(
 }
 
 /// A container whose listeners are open. They close when it is dropped, also after a failed start.
-struct Container {
-    context: StartContext,
+pub(super) struct Container {
+    pub(super) context: StartContext,
     common: Common,
     state: watch::Sender<ContainerState>,
     guard: Guard,
     ingress: Arc<Ingress>,
+    /// The tasks that have the listeners.
+    listeners: TaskTracker,
     /// The connections of the API listener, which `abort` closes.
     connections: TaskTracker,
     abort: CancellationToken,
@@ -205,27 +205,40 @@ struct Container {
 }
 
 impl Container {
-    /// Binds and serves both listeners.
-    fn listen(
+    /// Binds and serves the listeners. An application has an ops listener only if `spec` has one. Its API listener also serves the
+    /// health checks, so that one address is enough.
+    pub(super) fn listen(
         spec: ContainerSpec,
         settings: Arc<Settings>,
         health_routes: Router,
     ) -> Result<Self, Failure> {
-        raise_fd_limit();
+        let is_embedded = ProcessRole::named(spec.role) == ProcessRole::Embedded;
+        if !is_embedded {
+            raise_fd_limit();
+        }
         let metrics = Metrics::install(&spec, &settings);
         let (common, state) = Common::new(&spec, Phase::Starting);
         let (api, api_listener) = listen::open("listen", spec.api, &settings.listen)?;
-        let (ops, ops_listener) = listen::open("ops_listen", spec.ops, &settings.ops_listen)?;
+        let ops_listener = match spec.ops {
+            None if is_embedded => None,
+            bound => Some(listen::open("ops_listen", bound, &settings.ops_listen)?),
+        };
+        let ops = ops_listener.as_ref().map_or(api, |(address, _)| *address);
         listen::check_api(api, &settings, spec.bind_policy)?;
         let tls = match settings.listener_tls() {
             None => None,
             Some(files) => Some(Arc::new(ListenerTls::open(&files)?)),
         };
         // The API listener responds with 503 until the service is ready, so that clients never see a refused connection.
-        let always = info::router(common.clone()).merge(telemetry::filter::router());
+        let mut always = info::router(common.clone()).merge(telemetry::filter::router());
+        let mut always_paths = ALWAYS_SERVED.to_vec();
+        if is_embedded {
+            always = always.merge(health::probes(common.clone()));
+            always_paths.extend(health::PROBE_PATHS);
+        }
         let always = problem::with_fallbacks(always.merge(health_routes));
         let guard = Guard::api(api, &settings)?;
-        let ingress = Ingress::new(guard.clone(), always, ALWAYS_SERVED, common.state.clone());
+        let ingress = Ingress::new(guard.clone(), always, always_paths, common.state.clone());
         let end = CancellationToken::new();
         let container = Self {
             context: StartContext {
@@ -241,6 +254,7 @@ impl Container {
             state,
             guard,
             ingress: Arc::new(ingress),
+            listeners: TaskTracker::new(),
             connections: TaskTracker::new(),
             abort: end.child_token(),
             _end_on_drop: end.clone().drop_guard(),
@@ -248,17 +262,28 @@ impl Container {
             begin: Instant::now(),
         };
         container.serve_api(api_listener, tls);
-        // The ops listener serves probes until the end of the graceful shutdown.
-        super::ops::serve(
-            (ops, ops_listener),
-            spec.ops_routes,
-            &container.context.settings,
-            container.common.clone(),
-            Arc::clone(&container.context.metrics),
-            &container.end,
-        )?;
+        if let Some(listener) = ops_listener {
+            container.serve_ops(listener, spec.ops_routes)?;
+        }
         tracing::info!(pattern = %spec.pattern, role = spec.role, version = spec.version, %api, %ops, "listening");
         Ok(container)
+    }
+
+    /// Serves probes until the end of the graceful shutdown.
+    fn serve_ops(
+        &self,
+        (address, listener): (SocketAddr, tokio::net::TcpListener),
+        routes: Router,
+    ) -> Result<(), Failure> {
+        let (settings, end) = (&self.context.settings, &self.end);
+        let (common, metrics) = (self.common.clone(), Arc::clone(&self.context.metrics));
+        if common.role != ProcessRole::Embedded {
+            return ops::serve((address, listener), routes, settings, common, metrics, end);
+        }
+        // This runtime is already separate from that of the application, and nothing could wait for the end of a thread.
+        let server = ops::server(address, routes, settings, common, metrics, end);
+        self.listeners.spawn(server.run(listener));
+        Ok(())
     }
 
     fn serve_api(&self, listener: tokio::net::TcpListener, tls: Option<Arc<ListenerTls>>) {
@@ -272,12 +297,25 @@ impl Container {
             abort: self.abort.clone(),
             tasks: self.connections.clone(),
             name: "api",
+            // The filter of a program has the access log off by default, but that of an application lets all of `INFO` through.
+            access_level: match self.common.role {
+                ProcessRole::Embedded => Level::DEBUG,
+                _ => Level::INFO,
+            },
         };
-        tokio::spawn(server.run(listener));
+        self.listeners.spawn(server.run(listener));
         if let Some(tls) = tls {
             let watch = async move { tls.watch().await };
             tokio::spawn(self.end.clone().run_until_cancelled_owned(watch));
         }
+    }
+
+    /// Opens the dashboard of a service that has started, and reports its health.
+    pub(super) fn run(&self, service: &mut StartedService, reporter: HealthReporter) {
+        if let Some(dashboard) = service.dashboard.take() {
+            service.api = std::mem::take(&mut service.api).merge(self.open_dashboard(dashboard));
+        }
+        self.report_running(reporter, std::mem::take(&mut service.grpc_services));
     }
 
     /// Serves the pages, and starts the samplers of their history. Returns the routes of the hints and the history.
@@ -316,7 +354,7 @@ impl Container {
     }
 
     /// Publishes the state of the service until the shutdown signal or its end. Its routes open when it first is ready.
-    async fn follow(
+    pub(super) async fn follow(
         &self,
         service: &mut watch::Receiver<ClusterInfo>,
         routes: Router,
@@ -349,7 +387,7 @@ impl Container {
     }
 
     /// Finishes the requests in flight, and then stops the service, within the grace period.
-    async fn shut_down(&self, stop: BoxFuture<'static, ()>) {
+    pub(super) async fn shut_down(&self, stop: BoxFuture<'static, ()>) {
         let grace = self.context.settings.shutdown_grace_ms.duration();
         let deadline = Instant::now() + grace;
         self.state
@@ -373,6 +411,14 @@ impl Container {
             tracing::warn!("the service did not stop within the grace period; exiting without it");
         }
         tracing::info!("stopped");
+    }
+
+    /// Closes all connections, and waits until the ports are free.
+    #[cfg(feature = "replica")]
+    pub(super) async fn close(self) {
+        self.end.cancel();
+        self.listeners.close();
+        self.listeners.wait().await;
     }
 }
 

@@ -37,6 +37,9 @@ pub mod cluster;
 mod container;
 pub mod dashboard;
 mod decode;
+#[cfg(feature = "replica")]
+#[doc(hidden)]
+pub mod embedded;
 mod exit;
 #[doc(hidden)]
 pub mod help;
@@ -71,6 +74,8 @@ pub use crate::service::ClusterInfo;
 #[doc(hidden)]
 pub use container::run_and_notify;
 pub use container::{ContainerSpec, StartContext, StartedService, run};
+#[cfg(feature = "replica")]
+pub use embedded::{ApiAddresses, ApiConfig};
 pub use exit::{Exit, Failure};
 pub use listen::BindPolicy;
 #[doc(hidden)]

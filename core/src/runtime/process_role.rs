@@ -10,6 +10,8 @@ pub enum ProcessRole {
     Sidecar,
     /// A server of `quorate dev`.
     Dev,
+    /// An application with an embedded replica.
+    Embedded,
     /// A process without an API, such as `work`.
     Other(&'static str),
 }
@@ -17,17 +19,18 @@ pub enum ProcessRole {
 impl ProcessRole {
     /// Returns the role with this name.
     pub fn named(name: &'static str) -> Self {
-        let known = [Self::Serve, Self::Sidecar, Self::Dev];
+        let known = [Self::Serve, Self::Sidecar, Self::Dev, Self::Embedded];
         let role = known.into_iter().find(|role| role.name() == name);
         role.unwrap_or(Self::Other(name))
     }
 
-    /// Returns the subcommand that starts such a process.
+    /// Returns the name of the role, which in a program is the subcommand that starts such a process.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Serve => "serve",
             Self::Sidecar => "sidecar",
             Self::Dev => "dev",
+            Self::Embedded => "embedded",
             Self::Other(name) => name,
         }
     }

@@ -18,6 +18,12 @@ impl Shutdown {
         Self::default()
     }
 
+    /// Creates a signal that a token triggers.
+    #[cfg(feature = "replica")]
+    pub(super) fn on(token: CancellationToken) -> Self {
+        Self { token }
+    }
+
     /// Creates a signal that [`EndSignals`] trigger. A second SIGTERM or SIGINT exits the process immediately with
     /// [`Exit::Temporary`]. Call this once in a process, inside a tokio runtime.
     ///

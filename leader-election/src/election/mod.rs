@@ -2,6 +2,7 @@
 
 mod campaign;
 mod candidacy;
+mod embedded;
 mod guard;
 mod lease;
 mod runtimes;
@@ -25,8 +26,6 @@ use crate::service::{ElectionService, Observation, RequestContext, with_timeout}
 use crate::store;
 #[cfg(feature = "client")]
 use crate::{ClientConfig, client::Client};
-#[cfg(feature = "node")]
-use crate::{NodeConfig, StartError};
 use futures::{StreamExt as _, stream};
 use quorate_core::background::BLOCKED_MAX;
 use quorate_core::error::{Error, Kind};
@@ -51,8 +50,14 @@ pub struct Election {
     candidate: Name,
     sessions: Arc<SessionManager>,
     own: Arc<OwnSession>,
+    /// Whether the application has set the timeout, which then also limits the wait for the start of an embedded replica.
+    #[cfg_attr(
+        not(feature = "node"),
+        allow(dead_code, reason = "only a replica waits")
+    )]
+    has_own_timeout: bool,
     #[cfg(feature = "node")]
-    node: Option<ElectionNode>,
+    pub(crate) node: Option<ElectionNode>,
 }
 
 impl std::fmt::Debug for Election {
@@ -108,36 +113,6 @@ impl Election {
         Self::from_service(Arc::new(store::StoreService::new(store))).ttl(store::TTL)
     }
 
-    /// Starts a replica in this process, alone or as one of three or five that form a cluster. [`Election::shutdown`] stops it.
-    /// This does not wait for the other replicas. If the future is dropped, the replica stops.
-    ///
-    /// # Errors
-    /// The replica does not start.
-    #[cfg(feature = "node")]
-    pub async fn embedded(config: NodeConfig) -> Result<Self, StartError> {
-        let node = ElectionNode::embedded(crate::node::start(config).await?);
-        Ok(Self {
-            node: Some(node.clone()),
-            ..Self::from_service(Arc::new(node))
-        })
-    }
-
-    /// Returns the administration interface of the embedded replica, which shows and changes the members of its cluster.
-    /// A new replica waits to be admitted if its configuration is [`NodeConfig::joining`](crate::NodeConfig::joining).
-    #[cfg(feature = "node")]
-    pub fn administration(&self) -> Option<&dyn quorate_core::service::ClusterService> {
-        Some(self.node.as_ref()?.replica())
-    }
-
-    /// Starts a separate replica that keeps everything in memory. If the future is dropped, the replica stops.
-    ///
-    /// # Errors
-    /// The replica does not start.
-    #[cfg(feature = "node")]
-    pub async fn in_memory() -> Result<Self, StartError> {
-        Self::embedded(NodeConfig::in_memory()).await
-    }
-
     /// Uses any implementation of the service.
     #[doc(hidden)]
     pub fn from_service(service: Arc<dyn ElectionService>) -> Self {
@@ -152,6 +127,7 @@ impl Election {
             sessions,
             own: OwnSession::new(TTL, BLOCKED_MAX),
             timeout: RequestContext::default().timeout,
+            has_own_timeout: false,
             candidate,
             #[cfg(feature = "node")]
             node: None,
@@ -191,10 +167,12 @@ impl Election {
         })
     }
 
-    /// Sets the timeout of a request, including retries. Default: 10 s. A campaign has [its own](Campaign::timeout).
+    /// Sets the timeout of a request, including retries. Default: 10 s, which with an embedded replica begin only after its
+    /// wait for the start of the others. A timeout that is set here includes that wait. A campaign has [its own](Campaign::timeout).
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self.has_own_timeout = true;
         self
     }
 
@@ -220,6 +198,7 @@ impl Election {
     /// Those of [each request](Election).
     pub async fn observe(&self, election: &str) -> Result<Observation, Error> {
         let election = Name::new(election)?;
+        self.wait_for_cluster().await?;
         let caller = self.caller();
         let begin = self.sessions.observe(&caller, election, None, false);
         let observation = self.until_stopped(Kind::Rejected, begin).await?;
@@ -295,6 +274,7 @@ impl Election {
     /// Those of [each request](Election).
     pub async fn configure(&self, election: &str, settings: Option<Settings>) -> Result<(), Error> {
         let election = Name::new(election)?;
+        self.wait_for_replica().await?;
         let configure = Command::Configure { election, settings };
         self.execute::<Done>(configure).await.map(drop)
     }
@@ -307,9 +287,7 @@ impl Election {
     pub async fn shutdown(&self) {
         self.sessions.shutdown().await;
         #[cfg(feature = "node")]
-        if let Some(node) = &self.node {
-            node.replica().shutdown().await;
-        }
+        self.stop_replica().await;
     }
 
     /// Runs a call, unless the handle is shut down first. `interrupted` is the outcome that the error reports if the shutdown
@@ -334,6 +312,7 @@ impl Election {
     where
         T: TryFrom<Reply, Error = Error>,
     {
+        self.wait_for_cluster().await?;
         let caller = self.caller();
         let call = self.sessions.service.execute(&caller, command);
         let executed = self.until_stopped(Kind::Unknown, call).await?;
@@ -344,6 +323,7 @@ impl Election {
     where
         T: TryFrom<Answer, Error = Error>,
     {
+        self.wait_for_cluster().await?;
         let caller = self.caller();
         let call = self.sessions.service.query(&caller, query);
         self.until_stopped(Kind::Rejected, call).await?.try_into()

@@ -223,6 +223,11 @@ fn rank_of(election: &Election) -> Rank {
 }
 
 impl ElectionStateMachine {
+    /// Whether any process has a session.
+    pub fn has_sessions(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+
     /// Returns the statistics of up to `elections_max` elections, and the sum of the others. `leading` has the state of the Raft
     /// leader and the log time, if this replica is that leader. Each call counts as a scrape.
     pub fn statistics(

@@ -2,8 +2,9 @@
 //! passes it to the container runtime of `quorate_core`, which serves it.
 //!
 //! `replica` runs a voting node in this process. `sidecar` runs next to one application, and forwards its requests to a remote
-//! cluster.
+//! cluster. `embedded` serves the replica of an application.
 
+mod embedded;
 mod metrics;
 mod replica;
 mod sidecar;

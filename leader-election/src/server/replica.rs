@@ -2,8 +2,11 @@
 
 use super::{metrics, name};
 use crate::api::{Api, grpc};
+use crate::machine::ElectionStateMachine;
 use crate::node::ElectionNode;
+use quorate_core::node::Node;
 use quorate_core::runtime::{Failure, StartContext, StartedService};
+use quorate_core::types::Name;
 use std::sync::Arc;
 
 /// Starts a replica that stores its log in the data directory of the settings, which only `quorate dev` may omit.
@@ -19,7 +22,16 @@ pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> 
     }
     let candidate = name("candidate_id", settings.candidate_id.as_ref())?;
     let node = starting.start_node(metrics::collect).await?;
+    serve(node, &starting, candidate)
+}
+
+/// Builds the routes and the pages of a replica. `candidate` is the default for requests that name none.
+pub(super) fn serve(
+    node: Node<ElectionStateMachine>,
+    starting: &StartContext,
+    candidate: Option<Name>,
+) -> Result<StartedService, Failure> {
     let elections = Arc::new(ElectionNode::new(node.clone()));
-    let api = Api::new(elections, starting.role, candidate, starting.drain);
+    let api = Api::new(elections, starting.role, candidate, starting.drain.clone());
     Ok(StartedService::new(api.router()?, &[grpc::SERVICE], Some(api.dashboard())).with_node(node))
 }

@@ -98,11 +98,15 @@ fn create(dir: &Path) -> io::Result<()> {
 
 fn start_error(dir: &Path, error: StartError) -> Error {
     match error {
-        StartError::Log(LogError::InUse { owner, .. }) => Error::temporary(format!(
-            "{} is in use by another process{owner}; wait until it ends, stop it, or use another directory",
-            dir.display()
-        ))
-        .with_reason(Reason::InUse),
+        StartError::Log(LogError::InUse { owner, .. }) => {
+            let is_own = owner == quorate_core::log::THIS_PROCESS;
+            let user = if is_own { "runner" } else { "process" };
+            Error::temporary(format!(
+                "{} is in use by another {user}{owner}; wait until it ends, stop it, or use another directory",
+                dir.display()
+            ))
+            .with_reason(Reason::InUse)
+        }
         error => Error::config(error),
     }
 }

@@ -7,6 +7,7 @@ use super::field::{self, each};
 use crate::machine::{Command, Settings, limits};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error, Hint};
+use quorate_core::standalone::OR_UPGRADE;
 
 /// Whether [`at_level`] can change or reject the command.
 pub fn depends_on_level(command: &Command) -> bool {
@@ -54,7 +55,11 @@ pub fn at_level(command: &mut Command, level: u16) -> Result<(), Error> {
 pub fn feature_at_level(feature: &str, needed: u16, level: u16) -> Result<(), Error> {
     if level < needed {
         let problem = format!("{feature} needs machine level {needed}");
-        let hint = Hint::command("update all nodes, and then run", ["cluster", "upgrade"], "");
+        let hint = Hint::command(
+            "update all nodes, and then run",
+            ["cluster", "upgrade"],
+            &OR_UPGRADE.to_string(),
+        );
         return Err(Error::new(Code::LevelNotActive, problem).with_hint(hint));
     }
     Ok(())

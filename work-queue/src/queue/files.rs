@@ -25,8 +25,8 @@ const RESUMED_BYTES_MIN: u64 = 8 << 20;
 const CHECKS_MAX: usize = 32;
 
 /// The blob store of a [`Queue`].
-pub(super) struct Files {
-    pub(super) blobs: Blobs,
+pub(crate) struct Files {
+    pub(crate) blobs: Blobs,
     folder: Mutex<Option<(Instant, Arc<str>)>>,
 }
 

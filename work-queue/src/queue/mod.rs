@@ -5,6 +5,7 @@ mod admin;
 mod batch;
 pub(crate) mod bulk;
 pub(crate) mod cleanup;
+mod embedded;
 mod events;
 pub(crate) mod files;
 pub(crate) mod jobs;
@@ -22,6 +23,7 @@ pub use pipelines::Run;
 pub(crate) use pipelines::{halve_request, item_requests};
 pub use producer::{NotStored, Producer, Receipt};
 pub use results::JobFailed;
+pub(crate) use results::from_json;
 
 use crate::blobs::Blobs;
 use crate::machine::{Answer, Command, JobId, JobView, NewJob, Query, QueueView, Reply, Settings};
@@ -29,8 +31,6 @@ use crate::messaging::{self, Side};
 use crate::service::{QueueService, RequestContext, with_timeout};
 #[cfg(feature = "client")]
 use crate::{ClientConfig, client::Client};
-#[cfg(feature = "node")]
-use crate::{NodeConfig, StartError, node::QueueNode, service::Retrying};
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::types::Name;
 use serde::Serialize;
@@ -59,13 +59,19 @@ pub(crate) const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 pub struct Queue {
     service: Arc<dyn QueueService>,
     timeout: Duration,
-    files: Option<Arc<files::Files>>,
+    pub(crate) files: Option<Arc<files::Files>>,
     /// Cancelled by [`Queue::shutdown`].
     pub(crate) stopped: Arc<CancellationToken>,
     /// Tracks the background tasks of the workers that use this handle.
     pub(crate) workers: TaskTracker,
+    /// Whether the application has set the timeout, which then also limits the wait for the start of an embedded replica.
+    #[cfg_attr(
+        not(feature = "node"),
+        allow(dead_code, reason = "only a replica waits")
+    )]
+    has_own_timeout: bool,
     #[cfg(feature = "node")]
-    node: Option<QueueNode>,
+    pub(crate) node: Option<crate::node::QueueNode>,
 }
 
 impl std::fmt::Debug for Queue {
@@ -88,55 +94,19 @@ impl Queue {
         Ok(Self::from_service(Arc::new(Client::new(config)?)))
     }
 
-    /// Starts a replica in this process, either alone or as a member of a cluster of three or five. This does not wait
-    /// for the other members. [`Queue::shutdown`] stops the replica. Dropping the last clone, or this future, stops it without
-    /// a leadership transfer.
-    #[cfg(feature = "node")]
-    pub async fn embedded(config: NodeConfig) -> Result<Self, StartError> {
-        let node = crate::node::start(config).await?;
-        Ok(Self {
-            node: Some(node.clone()),
-            ..Self::from_service(Arc::new(Retrying::new(node)))
-        })
-    }
-
-    /// Returns the administration interface of the embedded replica, which shows and changes the members of its cluster.
-    /// A new replica waits to be admitted if its configuration is [`NodeConfig::joining`](crate::NodeConfig::joining).
-    #[cfg(feature = "node")]
-    pub fn administration(&self) -> Option<&dyn quorate_core::service::ClusterService> {
-        Some(self.node.as_ref()?)
-    }
-
-    /// Lets an embedded replica replace its log by a snapshot, so that its next start replays nothing.
-    #[cfg(feature = "node")]
-    #[doc(hidden)]
-    pub async fn compact_log(&self) -> Result<(), Error> {
-        match &self.node {
-            Some(node) => node.compact_log(self.timeout).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Starts a single replica that keeps all data in memory, for tests and experiments.
-    #[cfg(feature = "node")]
-    pub async fn in_memory() -> Result<Self, StartError> {
-        Self::embedded(NodeConfig::in_memory()).await
-    }
-
     /// Closes this handle and its clones. Calls in flight and later calls return [`Stopped`](crate::Code::Stopped) at once,
     /// so stop workers and finish producers first. An embedded replica transfers leadership and closes its log. If the future
     /// is dropped, the replica may run until the last clone is dropped.
     ///
-    /// Workers that still run drop their handlers. This waits up to 5 s until their jobs have returned to the queue.
+    /// Workers that still run drop their handlers. This waits up to 5 s until their jobs have returned to the queue. If other
+    /// processes still run jobs, and their majority depends on this replica, it stays until they have ended, for up to 14 s.
     pub async fn shutdown(&self) {
         self.stopped.cancel();
         self.workers.close();
         // If the workers do not end within the timeout, their leases expire instead.
         let _ = tokio::time::timeout(EXIT_DELAY_MAX, self.workers.wait()).await;
         #[cfg(feature = "node")]
-        if let Some(node) = &self.node {
-            node.shutdown().await;
-        }
+        self.stop_replica().await;
     }
 
     /// Uses any implementation of the service.
@@ -145,6 +115,7 @@ impl Queue {
         Self {
             service,
             timeout: RequestContext::default().timeout,
+            has_own_timeout: false,
             files: None,
             stopped: Arc::default(),
             workers: TaskTracker::new(),
@@ -153,10 +124,12 @@ impl Queue {
         }
     }
 
-    /// Sets the timeout of one operation, including retries. Default 10 s.
+    /// Sets the timeout of one operation, including retries. Default 10 s, which with an embedded replica begin only after
+    /// its wait for the start of the others. A timeout that is set here includes that wait.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self.has_own_timeout = true;
         self
     }
 
@@ -241,6 +214,7 @@ impl Queue {
         queue: &str,
         change: impl FnOnce(&mut Settings),
     ) -> Result<(), Error> {
+        self.wait_for_replica().await?;
         let mut settings = match self.inspect(queue).await {
             Ok(view) => view.settings,
             Err(error) if error.code == Code::NotFound => Settings::default(),
@@ -272,6 +246,9 @@ impl Queue {
     }
 
     pub(crate) async fn execute(&self, command: Command) -> Result<Reply, Error> {
+        if embedded::is_setup(&command) {
+            self.wait_for_replica().await?;
+        }
         let (operation, caller) = (command.operation(), with_timeout(self.timeout));
         let request = messaging::execute(Side::Library, &*self.service, &caller, command);
         self.call(operation, Kind::Unknown, request).await
@@ -295,6 +272,7 @@ impl Queue {
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         self.check_running()?;
+        self.wait_for_cluster().await?;
         let begin = Instant::now();
         let result = tokio::select! {
             biased;

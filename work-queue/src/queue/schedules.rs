@@ -9,6 +9,7 @@ impl Queue {
     /// Like [`Queue::put_schedule`], but a paused schedule stays paused. A program can call this at each start without ending the
     /// pause of an operator. It reads the schedule first, so it misses a pause or a resumption that happens during the call.
     pub async fn set_schedule(&self, name: &str, mut schedule: Schedule) -> Result<(), Error> {
+        self.wait_for_replica().await?;
         // The upload can take long, so it precedes the query.
         self.store_payload(&mut schedule.job).await?;
         match self.schedule(name).await {

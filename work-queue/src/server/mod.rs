@@ -1,9 +1,10 @@
 //! The container: the API of a [`QueueService`], served by the runtime of `quorate_core`.
 //!
 //! All roles share [`compose`] and differ in their service: `replica` runs a voting node in this process, and `sidecar` forwards
-//! requests to a remote cluster.
+//! requests to a remote cluster. `embedded` serves the replica of an application.
 
 mod cleanup;
+mod embedded;
 mod hints;
 mod metrics;
 mod replica;
@@ -88,7 +89,14 @@ pub fn compose(
     service: Arc<dyn QueueService>,
     starting: &StartContext,
 ) -> Result<StartedService, Failure> {
-    let blobs = open_blobs(starting)?;
+    compose_with(service, starting, open_blobs(starting)?)
+}
+
+fn compose_with(
+    service: Arc<dyn QueueService>,
+    starting: &StartContext,
+    blobs: Option<Blobs>,
+) -> Result<StartedService, Failure> {
     let api = Api::new(service, starting.role, VERSION, starting.drain.clone()).with_blobs(blobs);
     let (grpc_services, dashboard) = (&[grpc::SERVICE, grpc::SCALER], Some(api.dashboard()));
     Ok(StartedService::new(api.router()?, grpc_services, dashboard))

@@ -1,7 +1,8 @@
 //! The `serve` role: a voting replica with its API.
 
 use super::hints::{self, Observed};
-use super::{cleanup, compose, metrics, open_blobs};
+use super::{cleanup, compose_with, metrics, open_blobs};
+use crate::blobs::Blobs;
 use crate::machine::{Query, limits};
 use crate::node::QueueNode;
 use crate::service::{QueueService, RequestContext};
@@ -19,12 +20,22 @@ pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> 
     #[cfg(feature = "s3")]
     crate::BackupBucket::enable();
     let node = crate::node::start(starting.replica_or_store()?).await?;
-    starting.measure(&node, metrics::collect);
-    let mut service = compose(Arc::new(node.clone()), &starting)?;
+    let service = serve(node.clone(), &starting, open_blobs(&starting)?)?;
     if let Some(blobs) = open_blobs(&starting)? {
-        let cleanup = cleanup::run(node.clone(), blobs);
+        let cleanup = cleanup::run(node, blobs);
         tokio::spawn(starting.drain.clone().run_until_cancelled_owned(cleanup));
     }
+    Ok(service)
+}
+
+/// Builds the routes, the pages, the hints and the metrics of a replica.
+pub(super) fn serve(
+    node: QueueNode,
+    starting: &StartContext,
+    blobs: Option<Blobs>,
+) -> Result<StartedService, Failure> {
+    starting.measure(&node, metrics::collect);
+    let mut service = compose_with(Arc::new(node.clone()), starting, blobs)?;
     let sampled = node.clone();
     let mut unserved = BTreeMap::new();
     let sampler = Sampler::new(

@@ -9,6 +9,7 @@ use crate::error::{Code, Error};
 use crate::machine::StateMachine;
 use crate::node::Node;
 use crate::service::BackupStream;
+use crate::standalone::BACKUP;
 use crate::types::ClusterId;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,7 +48,7 @@ impl Scheduler {
     /// Fails if the settings of the bucket are invalid. It sends no request, because a node must also start while the bucket fails.
     pub(in crate::node) fn new(schedule: Schedule) -> Result<Self, String> {
         let folder = BucketLocation::open_folder(&schedule.dir);
-        let folder = folder.map_err(|problem| format!("QUORATE_BACKUP: {problem}"))?;
+        let folder = folder.map_err(|problem| format!("{BACKUP}: {problem}"))?;
         Ok(Self { schedule, folder })
     }
 
@@ -59,7 +60,7 @@ impl Scheduler {
         if let Some(folder) = &self.folder
             && let Err(error) = folder.check().await
         {
-            tracing::error!(%error, "this node cannot use the bucket in QUORATE_BACKUP");
+            tracing::error!(%error, "this node cannot use the bucket in {BACKUP}");
             failures.increment(1);
         }
         let mut status = node.status();

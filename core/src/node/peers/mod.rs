@@ -291,6 +291,7 @@ mod tests {
             backups: Backups::default(),
             store: None,
             examiner: Examiner::new(&config),
+            embedding: Default::default(),
             permits: Semaphore::new(1),
             last_request: AtomicU64::new(0),
             local: AtomicU64::new(0),

@@ -1,6 +1,7 @@
 //! The directory with the local files of a replica whose log is in a store. It is never used again after the replica has ended.
 
 use crate::log::{LogError, RealDisk};
+use crate::standalone::STORE;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ pub(in crate::node) fn reject_caches(dir: &Path) -> Result<(), String> {
     match entries.find(|it| it.file_name().to_string_lossy().starts_with(PREFIX)) {
         None => Ok(()),
         Some(cache) => Err(format!(
-            "{} is the cache of a queue in a database; set QUORATE_STORE to use that queue, or remove the cache to start without it",
+            "{} is the cache of a queue in a database; set {STORE} to use that queue, or remove the cache to start without it",
             cache.path().display()
         )),
     }
@@ -79,7 +80,7 @@ mod tests {
         assert!(
             reject_caches(root.path())
                 .unwrap_err()
-                .contains("QUORATE_STORE")
+                .contains("NodeConfig::store")
         );
         drop((first, second));
         assert_eq!(reject_caches(root.path()), Ok(()));

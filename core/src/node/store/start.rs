@@ -11,7 +11,7 @@ use crate::node::start::{Parts, blocking, level, memory_bytes};
 use crate::node::{Config, StartError};
 use crate::replica::store::Process;
 use crate::replica::{Member, Members};
-use crate::standalone::{JOIN, PEER_LISTEN, PEERS, Setting};
+use crate::standalone::{PEER_LISTEN, PEERS, STORE, Setting};
 use crate::types::{ClusterId, DiskId, NodeId};
 use crate::{background, system};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -25,6 +25,12 @@ const IDS: Range<u64> = 100_000_000..1_000_000_000;
 /// The valid poll intervals. Shorter ones only load the database, and with longer ones a queue appears to be stuck.
 const POLL_MS: RangeInclusive<u128> = 10..=60_000;
 const POLL: Setting = Setting("QUORATE_STORE_POLL_MS", "NodeConfig::store_poll");
+
+/// Continues a list of the settings that name other members. An application has no StatefulSet among them.
+const OTHER_MEMBERS: Setting = Setting(
+    ", QUORATE_JOIN and QUORATE_STATEFUL_SET",
+    " and NodeConfig::joining",
+);
 
 impl<M: StateMachine> Node<M> {
     /// Like [`Node::start`], with the store that [`Config::store`] names. Returns when the store is checked.
@@ -115,7 +121,7 @@ fn check(config: &Config) -> Result<(), StartError> {
         || config.stateful_set.is_some()
     {
         format!(
-            "processes with a store find each other through it; remove {PEERS}, {JOIN} and QUORATE_STATEFUL_SET, or remove QUORATE_STORE"
+            "processes with a store find each other through it; remove {PEERS}{OTHER_MEMBERS}, or remove {STORE}"
         )
     } else if has_log {
         "the data directory has the log of a cluster, and a store would not get its jobs; move them with `quorate cluster snapshot` and \

@@ -10,6 +10,7 @@ use super::entry::{Command, Control, LoggedOp};
 use super::pending::ReplyTarget;
 use crate::error::{Code, Error, Hint};
 use crate::machine::{Origin, StateMachine};
+use crate::standalone::OR_UPGRADE;
 use crate::types::{ClockReading, LogIndex, NodeId, Term};
 
 /// The level that every build supports.
@@ -54,7 +55,7 @@ impl<M: StateMachine> Group<M> {
         let problem = format!(
             "this request needs machine level {needed}, but the cluster is at level {active}"
         );
-        let hint = Hint::command(&before, ["cluster", "upgrade"], "");
+        let hint = Hint::command(&before, ["cluster", "upgrade"], &OR_UPGRADE.to_string());
         Err(Error::new(Code::LevelNotActive, problem).with_hint(hint))
     }
 

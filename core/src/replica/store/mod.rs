@@ -31,7 +31,7 @@ use crate::error::Error;
 use crate::legacy::{COPIED_STORE, REJECTED_ROWS};
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
-use crate::standalone::DECLARE_STORE;
+use crate::standalone::{DECLARE_STORE, STORE};
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use inbox::Inbox;
 use owner::Ownership;
@@ -434,8 +434,8 @@ fn copy_warning() -> String {
 
 /// Returns the error for a request that changes the members or the leader.
 pub fn no_members() -> Error {
-    Error::invalid(
-        "this queue keeps its log in a database, so it has no members to change; start or stop processes with the same QUORATE_STORE, and stop \
-         the owner to let another one take over",
-    )
+    Error::invalid(format!(
+        "this queue keeps its log in a database, so it has no members to change; start or stop processes with the same {STORE}, and stop \
+         the owner to let another one take over"
+    ))
 }

@@ -10,6 +10,7 @@ pub use owners::{Owners, StreamOwners};
 
 use crate::error::Error;
 use crate::service::RequestContext;
+use crate::standalone::ROLES_FILE;
 use crate::types::Name;
 use std::fmt;
 
@@ -171,7 +172,7 @@ impl RequestContext {
             return Ok(());
         }
         let detail = format!(
-            "{} has no role that may change anything; use other credentials, or add a role in QUORATE_ROLES_FILE of the server",
+            "{} has no role that may change anything; use other credentials, or add a role in {ROLES_FILE} of the server",
             self.principal.0
         );
         Err(self.deny(operation, Scope::Any, Error::forbidden(detail)))
@@ -193,7 +194,7 @@ impl RequestContext {
         object: impl fmt::Display,
     ) -> Error {
         let detail = format!(
-            "{} lacks the role {} for {names}; use other credentials, or add the role in QUORATE_ROLES_FILE of the server",
+            "{} lacks the role {} for {names}; use other credentials, or add the role in {ROLES_FILE} of the server",
             self.principal.0,
             role.as_str()
         );

@@ -12,6 +12,7 @@ use crate::runtime::exit::Failure;
 use crate::runtime::roles::{RolesFile, token_hash};
 use crate::runtime::settings::{Pattern, Settings};
 use crate::runtime::token::Tokens;
+use crate::standalone::Setting;
 use crate::types::Principal;
 use http::header::{AUTHORIZATION, HOST, ORIGIN};
 use http::{HeaderMap, Uri};
@@ -23,6 +24,8 @@ const OPEN_PATH: &str = "/grpc.health.v1.Health/Check";
 
 /// The methods of KEDA's external scaler. KEDA cannot send a token, so its certificate is enough for them.
 const SCALER_PREFIX: &str = "/externalscaler.ExternalScaler/";
+
+const ALLOWED_HOSTS: Setting = Setting("QUORATE_ALLOWED_HOSTS", "ApiConfig::with_allowed_hosts");
 
 /// The rules of one listener.
 #[derive(Clone, Debug)]
@@ -243,7 +246,7 @@ impl Hosts {
                 let shown: String = authority.chars().take(100).collect();
                 return Err(Error::forbidden(format!(
                     "the host {shown:?} is not a name of this listener; use the address that it listens on, or add \
-                     the host to QUORATE_ALLOWED_HOSTS"
+                     the host to {ALLOWED_HOSTS}"
                 )));
             }
         }

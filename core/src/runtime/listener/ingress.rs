@@ -35,7 +35,7 @@ pub(in crate::runtime) struct Ingress {
     guard: Guard,
     /// Serves the paths in `always_paths`, whether the service is ready or not.
     always: Router,
-    always_paths: &'static [&'static str],
+    always_paths: Vec<&'static str>,
     service: OnceLock<Router>,
     /// Serves everything below `/ui`, also while the service is not ready.
     dashboard: OnceLock<Arc<Site>>,
@@ -48,7 +48,7 @@ impl Ingress {
     pub(in crate::runtime) fn new(
         guard: Guard,
         always: Router,
-        always_paths: &'static [&'static str],
+        always_paths: Vec<&'static str>,
         state: watch::Receiver<ContainerState>,
     ) -> Self {
         Self {
@@ -64,7 +64,7 @@ impl Ingress {
     /// Creates an entry point for a service that is ready.
     pub(in crate::runtime) fn open(guard: Guard, service: Router) -> Self {
         let (_, state) = watch::channel(ContainerState::default());
-        let ingress = Self::new(guard, Router::new(), &[], state);
+        let ingress = Self::new(guard, Router::new(), Vec::new(), state);
         ingress.open_service(service);
         ingress
     }

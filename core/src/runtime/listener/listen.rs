@@ -7,12 +7,26 @@
 use crate::connections::{self, BACKLOG};
 use crate::runtime::exit::Failure;
 use crate::runtime::settings::{Address, Settings};
+use crate::standalone::Setting;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
 
 /// Log filters of users name this target.
 const LOG_TARGET: &str = "quorate_core::runtime::listen";
+
+/// The settings that encrypt the connections of the API.
+const TLS: Setting = Setting(
+    "QUORATE_TLS_CERT and QUORATE_TLS_KEY",
+    "ApiConfig::with_tls",
+);
+
+/// The settings with which the API authenticates its clients.
+const TOKEN_FILE: Setting = Setting(
+    "QUORATE_TOKEN_FILE (--token-file)",
+    "ApiConfig::with_token_file",
+);
+const CLIENT_CA: Setting = Setting("QUORATE_TLS_CA", "CertFiles::ca in ApiConfig::with_tls");
 
 /// The reaction to a listener that violates the bind rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,16 +63,14 @@ pub(in crate::runtime) fn check_api(
             tracing::warn!(
                 target: LOG_TARGET,
                 %api,
-                "tokens are sent without encryption; set QUORATE_TLS_CERT and QUORATE_TLS_KEY unless only trusted hosts are \
-                 on that network"
+                "tokens are sent without encryption; set {TLS} unless only trusted hosts are on that network"
             );
         }
         return Ok(());
     }
     policy.violated(format!(
-        "listen is {api}, a non-loopback address, where anyone could change anything; set QUORATE_TOKEN_FILE \
-         (--token-file) to a file with a secret token or QUORATE_TLS_CA to the certificate authority of your clients, or \
-         listen on 127.0.0.1"
+        "listen is {api}, a non-loopback address, where anyone could change anything; set {TOKEN_FILE} \
+         to a file with a secret token or {CLIENT_CA} to the certificate authority of your clients, or listen on 127.0.0.1"
     ))
 }
 
@@ -114,25 +126,28 @@ pub(in crate::runtime) fn open(
 /// The address is in use or not available.
 pub fn bind(name: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
     connections::listen(address).map_err(|error| {
-        let port = address.port();
-        let reason = match error.kind() {
-            ErrorKind::AddrInUse => format!(
-                "port {port} is in use by another process (`ss -ltnp 'sport = :{port}'` shows it)"
-            ),
-            ErrorKind::PermissionDenied => {
-                format!("this user may not bind port {port}; ports from 1024 need no privileges")
-            }
-            ErrorKind::AddrNotAvailable => {
-                format!("{} is not an address of this host", address.ip())
-            }
-            _ => error.to_string(),
-        };
+        let reason = why_unavailable(address, &error);
         Failure::unavailable(format!(
             "cannot listen on {address}: {reason}; set QUORATE_{} (--{}) to another address",
             name.to_uppercase(),
             name.replace('_', "-")
         ))
     })
+}
+
+/// Explains the error of binding an address.
+pub(in crate::runtime) fn why_unavailable(address: SocketAddr, error: &std::io::Error) -> String {
+    let port = address.port();
+    match error.kind() {
+        ErrorKind::AddrInUse => format!(
+            "port {port} is in use by another process (`ss -ltnp 'sport = :{port}'` shows it)"
+        ),
+        ErrorKind::PermissionDenied => {
+            format!("this user may not bind port {port}; ports from 1024 need no privileges")
+        }
+        ErrorKind::AddrNotAvailable => format!("{} is not an address of this host", address.ip()),
+        _ => error.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -152,7 +167,7 @@ mod tests {
         let plain = settings(&[]);
         let refusal = check_api(open, &plain, BindPolicy::Enforce).unwrap_err();
         assert_eq!(refusal.exit, Exit::Config);
-        assert!(refusal.message.contains("QUORATE_TOKEN_FILE"), "{refusal}");
+        assert!(refusal.message.contains("with_token_file"), "{refusal}");
         assert!(check_api(open, &plain, BindPolicy::Warn).is_ok());
         assert!(check_api(local, &plain, BindPolicy::Enforce).is_ok());
         let token = settings(&[("QUORATE_TOKEN_FILE", "/run/token")]);

@@ -30,6 +30,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::Level;
 
 /// Log filters of users name this target.
 const LOG_TARGET: &str = "quorate_core::runtime::serve";
@@ -80,6 +81,8 @@ pub(in crate::runtime) struct Server {
     pub(in crate::runtime) tasks: TaskTracker,
     /// The name of the listener in metrics.
     pub(in crate::runtime) name: &'static str,
+    /// The level of the access log.
+    pub(in crate::runtime) access_level: Level,
 }
 
 /// Serves `routes` without TLS in a background task until `stop` is cancelled. `name` appears in metrics.
@@ -113,6 +116,7 @@ impl Server {
             abort: stop.clone(),
             tasks: TaskTracker::new(),
             name,
+            access_level: Level::INFO,
         }
     }
 
@@ -189,6 +193,7 @@ async fn client_gone(socket: &Socket, connection: &Connection) {
 
 async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connection>) {
     let is_api = server.is_api();
+    let access_level = server.access_level;
     let (ingress, drain) = (server.ingress, server.drain);
     // A socket that rejects the option is about to fail.
     let keepalive = socket2::TcpKeepalive::new().with_time(TCP_KEEPALIVE);
@@ -226,7 +231,9 @@ async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connec
         let in_progress = connection.begin_request();
         request.extensions_mut().insert(Arc::clone(&connection));
         let grpc = problem::is_grpc(request.headers());
-        let mut observer = is_api.then(|| RequestObserver::new(&request)).flatten();
+        let mut observer = is_api
+            .then(|| RequestObserver::new(&request, access_level))
+            .flatten();
         let admitted = ingress.admit(request, principal.as_ref());
         if let (Some(observer), Ok(request)) = (&mut observer, &admitted) {
             observer.admitted(request);

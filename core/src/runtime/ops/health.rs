@@ -22,13 +22,22 @@ use tonic_health::server::HealthReporter;
 
 /// Returns the routes of the ops listener, which change nothing and show no payloads.
 pub(in crate::runtime) fn router(common: Common, metrics: Arc<Metrics>) -> Router {
-    Router::new()
-        .route("/livez", get(async || probe(true, "live", "")))
-        .route("/readyz", get(readyz))
-        .route("/startupz", get(startupz))
-        .route("/", get(page))
-        .with_state(common)
+    probes(common.clone())
+        .route("/", get(page).with_state(common))
         .route("/metrics", get(render).with_state(metrics))
+}
+
+/// The paths of [`probes`].
+pub(in crate::runtime) const PROBE_PATHS: [&str; 3] = ["/livez", "/readyz", "/startupz"];
+
+/// Returns the routes of the health checks.
+pub(in crate::runtime) fn probes(common: Common) -> Router {
+    let [live, ready, started] = PROBE_PATHS;
+    Router::new()
+        .route(live, get(async || probe(true, "live", "")))
+        .route(ready, get(readyz))
+        .route(started, get(startupz))
+        .with_state(common)
 }
 
 fn probe(is_good: bool, status: &str, reason: &str) -> Response {
@@ -98,7 +107,7 @@ async fn page(State(common): State<Common>) -> Response {
         pattern: common.pattern,
         rows: &rows,
         has_dashboard: match common.role {
-            ProcessRole::Serve | ProcessRole::Dev => true,
+            ProcessRole::Serve | ProcessRole::Dev | ProcessRole::Embedded => true,
             ProcessRole::Sidecar => common.pattern != Pattern::ScatterGather,
             ProcessRole::Other(_) => false,
         },

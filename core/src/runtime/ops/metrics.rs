@@ -46,11 +46,11 @@ impl std::fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Returns the metrics of a container. The first call installs the recorder of this process.
+    /// Returns the metrics of a container. The first call installs the recorder of this process, unless that is an application.
     pub(in crate::runtime) fn install(spec: &ContainerSpec, settings: &Settings) -> Arc<Self> {
         static INSTALLED: OnceLock<Option<Arc<Recorder>>> = OnceLock::new();
         let objects_max = settings.metrics_objects_max as usize;
-        let recorder = INSTALLED.get_or_init(|| {
+        let install = || {
             let recorder = Arc::new(Recorder::new(objects_max));
             if let Err(error) = metrics::set_global_recorder(Arc::clone(&recorder)) {
                 tracing::warn!(target: LOG_TARGET, %error, "the ops listener has no metrics");
@@ -60,7 +60,11 @@ impl Metrics {
             gauge!("process_start_time_seconds")
                 .set(start.map_or(0.0, |start| start.as_secs_f64()));
             Some(recorder)
-        });
+        };
+        let recorder = match ProcessRole::named(spec.role) {
+            ProcessRole::Embedded => None,
+            _ => INSTALLED.get_or_init(install).clone(),
+        };
         let (pattern, role) = (spec.pattern.as_str(), spec.role);
         gauge!("quorate_build_info", "version" => spec.version, "pattern" => pattern, "role" => role).set(1.0);
         gauge!("quorate_ready", "pattern" => pattern).set(0.0);
@@ -69,7 +73,7 @@ impl Metrics {
             role => role,
         };
         Arc::new(Self {
-            recorder: recorder.clone(),
+            recorder,
             process: (pattern, role.name()),
             objects_max,
             collect: OnceLock::new(),
@@ -88,13 +92,19 @@ impl Metrics {
             .set(Box::new(move |max| Box::pin(collect(max))));
     }
 
-    /// Returns the current values, or `None` if the process has another recorder.
+    /// Returns the current values, or `None` if a program has another recorder. An application gets only the values of the
+    /// service, because its own recorder has the others.
     pub(in crate::runtime) async fn scrape(&self) -> Option<Scrape> {
-        let recorder = self.recorder.as_ref()?;
+        if self.recorder.is_none() && ProcessRole::named(self.process.1) != ProcessRole::Embedded {
+            return None;
+        }
         let collected = timeout(COLLECT_TIMEOUT, self.collect_service()).await;
         let is_incomplete = collected.is_err();
         let mut scrape = collected.unwrap_or_default();
         scrape.add("quorate_metrics_incomplete", &[], is_incomplete.into());
+        let Some(recorder) = &self.recorder else {
+            return Some(scrape);
+        };
         recorder.collect(&mut scrape);
         collect_process(&mut scrape);
         // `declare` adds the missing series as zeros. If the values of the service are missing, that would look like a reset of

@@ -15,6 +15,7 @@ use super::settings::Settings;
 use super::{Metrics, listen, problem};
 use crate::error::{Code, Error};
 use crate::service::ClusterInfo;
+use crate::standalone::Setting;
 use axum::Router;
 use axum::response::Response;
 use http::HeaderMap;
@@ -36,12 +37,24 @@ pub(super) fn serve(
     metrics: Arc<Metrics>,
     end: &CancellationToken,
 ) -> Result<(), Failure> {
+    server(address, routes, settings, common, metrics, end)
+        .run_on_thread(listener)
+        .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))
+}
+
+/// Returns the server of the health checks and the metrics, which runs until `end` is cancelled.
+pub(super) fn server(
+    address: SocketAddr,
+    routes: Router,
+    settings: &Settings,
+    common: Common,
+    metrics: Arc<Metrics>,
+    end: &CancellationToken,
+) -> Server {
     let guard = Guard::ops(address, settings);
     let routes = routes.merge(health::router(common, metrics));
     let routes = problem::with_fallbacks(routes).fallback(not_the_api);
     Server::plain("ops", guard, routes, CONNECTIONS_MAX, end)
-        .run_on_thread(listener)
-        .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))
 }
 
 /// The response to all other requests, which are usually for the API.
@@ -52,7 +65,10 @@ async fn not_the_api(headers: HeaderMap) -> Response {
     } else {
         Code::NotFound
     };
-    let detail = "this port serves only health checks and metrics; the API has another port (QUORATE_LISTEN)";
+    let setting = Setting("QUORATE_LISTEN", "ApiConfig::new");
+    let detail = format!(
+        "this port serves only health checks and metrics; the API has another port ({setting})"
+    );
     problem::reject(is_grpc, Error::new(code, detail))
 }
 

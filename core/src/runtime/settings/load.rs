@@ -105,6 +105,13 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Returns the defaults, whatever the environment contains.
+    #[cfg(feature = "replica")]
+    pub(in crate::runtime) fn defaults(pattern: Pattern) -> Self {
+        Self::checked(pattern, Given::new(), Vec::new())
+            .expect("the defaults are valid, because each program starts without settings")
+    }
+
     /// Adds the defaults, and parses the values.
     fn checked(
         pattern: Pattern,

@@ -35,6 +35,8 @@ const GRPC_FAILURES: [u16; 6] = [2, 4, GRPC_UNIMPLEMENTED, 13, 14, 15];
 #[derive(Debug)]
 pub(in crate::runtime) struct RequestObserver {
     begin: Instant,
+    /// The level of the line, which is `INFO` or `DEBUG`.
+    level: Level,
     method: Method,
     path: String,
     from: Option<IpAddr>,
@@ -47,13 +49,17 @@ pub(in crate::runtime) struct RequestObserver {
 
 impl RequestObserver {
     /// Returns `None` if spans and the access log are off, and the request has no trace context for other log lines.
-    pub(in crate::runtime) fn new<B>(request: &Request<B>) -> Option<Box<Self>> {
+    pub(in crate::runtime) fn new<B>(request: &Request<B>, level: Level) -> Option<Box<Self>> {
         let traceparent = trace::header(request.headers());
-        let has_access_log = || tracing::enabled!(target: "access", Level::INFO);
+        let has_access_log = || match level {
+            Level::INFO => tracing::enabled!(target: "access", Level::INFO),
+            _ => tracing::enabled!(target: "access", Level::DEBUG),
+        };
         (traceparent.is_some() || trace::is_enabled() || has_access_log()).then(|| {
             let connection = request.extensions().get::<Arc<Connection>>();
             Box::new(Self {
                 begin: Instant::now(),
+                level,
                 method: request.method().clone(),
                 path: format!("{:.TEXT_CHARS_MAX$}", request.uri().path()),
                 from: connection.map(|connection| connection.source()),
@@ -139,18 +145,28 @@ impl Drop for RequestObserver {
             span.fail(&code.to_string(), "");
         }
         span.end();
-        tracing::info!(
-            target: "access",
-            method = %format_args!("{:.TEXT_CHARS_MAX$}", self.method.as_str()),
-            path = self.path,
-            status = self.status,
-            grpc_status = self.grpc_status,
-            duration_ms = self.begin.elapsed().as_micros() as f64 / 1000.0,
-            principal = self.principal.as_ref().map(|principal| &*principal.0),
-            from = self.from.map(field::display),
-            traceparent = self.traceparent.as_deref(),
-            "request"
-        );
+        // The level of an event must be a constant.
+        macro_rules! line_at {
+            ($level:expr) => {
+                tracing::event!(
+                    target: "access",
+                    $level,
+                    method = %format_args!("{:.TEXT_CHARS_MAX$}", self.method.as_str()),
+                    path = self.path,
+                    status = self.status,
+                    grpc_status = self.grpc_status,
+                    duration_ms = self.begin.elapsed().as_micros() as f64 / 1000.0,
+                    principal = self.principal.as_ref().map(|principal| &*principal.0),
+                    from = self.from.map(field::display),
+                    traceparent = self.traceparent.as_deref(),
+                    "request"
+                )
+            };
+        }
+        match self.level {
+            Level::INFO => line_at!(Level::INFO),
+            _ => line_at!(Level::DEBUG),
+        }
     }
 }
 

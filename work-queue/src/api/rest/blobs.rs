@@ -159,10 +159,12 @@ pub(super) fn routes() -> Router<Api> {
 
 pub(super) fn store(api: &Api) -> Result<&BlobStore, Error> {
     api.blobs.as_ref().ok_or_else(|| {
-        Error::new(
-            Code::Unimplemented,
-            "this container has no blob store; start it with QUORATE_BLOBS=file:///a/shared/directory or s3://bucket/prefix",
-        )
+        let problem = if api.role == quorate_core::runtime::ProcessRole::Embedded {
+            "this application has no blob store; call Queue::blobs before Queue::serve_api"
+        } else {
+            "this container has no blob store; start it with QUORATE_BLOBS=file:///a/shared/directory or s3://bucket/prefix"
+        };
+        Error::new(Code::Unimplemented, problem)
     })
 }
 

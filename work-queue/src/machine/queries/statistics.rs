@@ -162,6 +162,16 @@ pub struct Statistics {
 }
 
 impl QueueStateMachine {
+    /// Whether any worker holds a lease.
+    pub fn has_running_jobs(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
+    /// Whether any worker has a session.
+    pub fn has_sessions(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+
     /// Returns the statistics of up to `queues_max` queues, and the sum of the others. `now` is the log time if this replica
     /// leads. Each call counts as a scrape. The work grows with the queues and workers, and not with the jobs.
     pub fn statistics(&self, now: Option<LogTime>, queues_max: usize) -> Statistics {
