@@ -28,6 +28,10 @@ pub struct ApiConfig {
 
 impl ApiConfig {
     /// Returns the settings for an API at `host:port`. With the port 0, the system chooses one.
+    #[allow(
+        clippy::needless_pass_by_value,
+        reason = "callers pass a text or an address"
+    )]
     pub fn new(listen: impl ToString) -> Self {
         Self {
             listen: listen.to_string(),
@@ -72,6 +76,10 @@ impl ApiConfig {
     /// Also serves the health checks at this `host:port`, without TLS and credentials. `/metrics` there has the state of the
     /// replica and its queues or elections. All other metrics go to the recorder of the application.
     #[must_use]
+    #[allow(
+        clippy::needless_pass_by_value,
+        reason = "callers pass a text or an address"
+    )]
     pub fn with_ops_listen(mut self, address: impl ToString) -> Self {
         self.ops_listen = Some(address.to_string());
         self
