@@ -87,9 +87,9 @@ pub use bytes::Bytes;
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, BlobSettings,
     BlobStoreView, BlobUsage, Cause, Causes, ChildView, Concurrency, Counts, Dedupe, DedupeUntil,
-    Dependency, DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobFilter,
-    JobRules, JobView, JoinBy, KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency,
-    Order, Origin, Overlap, PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent,
+    Dependency, DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobFilter, JobRules,
+    JobView, JoinBy, KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order,
+    Origin, Overlap, PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent,
     QueueView, Rate, Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView,
     Schedule, ScheduleView, Settings, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
     StageResources, StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue,
@@ -99,8 +99,8 @@ pub use machine::types::{
 pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, StageItem};
 #[doc(hidden)]
 pub use queue::{
-    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, NotStored, Producer,
-    Receipt, Run,
+    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, NotStored,
+    Producer, Receipt, Run,
 };
 #[cfg(feature = "client")]
 #[doc(hidden)]

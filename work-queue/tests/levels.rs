@@ -51,10 +51,7 @@ async fn new_quotas(queue: &Queue, prefix: &str) -> Vec<u64> {
     let mut settings = Settings::default();
     settings.dead_letter = Some(Name::new(&names[2]).unwrap());
     queue.configure(&names[1], settings.clone()).await.unwrap();
-    for (name, bytes) in [
-        (&names[3], 256 << 20),
-        (&names[4], 1 << 53),
-    ] {
+    for (name, bytes) in [(&names[3], 256 << 20), (&names[4], 1 << 53)] {
         settings.max_bytes = bytes;
         queue.configure(name, settings.clone()).await.unwrap();
     }

@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 
 /// The time in which a node that still runs may begin to stop. After the application has dropped its handles, background tasks
 /// keep theirs until they have closed their sessions.
-const LAST_HANDLE_MAX: Duration = Duration::from_secs(1);
+const LAST_HANDLE_MAX: Duration = Duration::from_secs(3);
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -235,6 +235,13 @@ impl Parts {
             (Some(files), Some(_)) => Some(Arc::new(PeerTls::open(files, number)?)),
             _ => None,
         };
+        // A server refuses this, unless a setting allows it. Released applications have no such setting, and must keep starting.
+        let is_open = |address: &std::net::SocketAddr| tls.is_none() && !address.ip().is_loopback();
+        if let Some(address) = config.peer_listen.filter(is_open)
+            && config.is_embedded
+        {
+            tracing::warn!(%address, "anyone who reaches this peer port controls the cluster; use NodeConfig::with_peer_tls, unless only the replicas can reach it");
+        }
         let listen = |address| {
             crate::connections::listen(address)
                 .map_err(|error| StartError::Listen { address, error })

@@ -6,8 +6,8 @@
 
 use super::state::{Shared, States};
 use super::{Task, TaskRequest};
-use crate::queue::Queue;
-use crate::worker::{AnyError, Context, Job, JobError, typed};
+use crate::queue::{Queue, from_json};
+use crate::worker::{AnyError, Context, Job, JobError, typed, undecodable};
 use futures::future::BoxFuture;
 use quorate_core::error::Error;
 use std::any::type_name;
@@ -162,7 +162,14 @@ where
         let common = Arc::clone(&common);
         Box::pin(async move {
             let (queue, call) = &*common;
-            let task = typed::decode(queue, job.id, job.attempt, &job.payload).await?;
+            let task = match from_json(&job.payload) {
+                Ok(task) => task,
+                Err(error) => {
+                    return Err(
+                        Box::pin(undecodable::verdict(queue, job.id, job.attempt, error)).await,
+                    );
+                }
+            };
             let work = call(job.with_payload(task), &context);
             typed::encode(&work.await.into_result()?)
         })

@@ -13,19 +13,23 @@ impl Queue {
     ///
     /// Each instance of a service can call this at its start: as with [`Queue::set_schedule`], there is one schedule with this
     /// `name`, and one job for each tick. The schedule exists until [`Queue::delete_schedule`].
+    ///
+    /// The jobs have the [options of the task](Task::options), except those that concern a single job: its dedupe key, its delay,
+    /// its deadline and its dependencies.
     pub fn schedule_task<T: Task>(&self, name: &str, cron: &str, task: &T) -> TaskSchedule {
-        let schedule = || {
-            Ok(Schedule::new(
-                cron,
-                Name::new(T::QUEUE)?,
-                self.job_of(task)?.build()?,
-            ))
-        };
         TaskSchedule {
             queue: self.clone(),
             name: name.to_owned(),
-            schedule: schedule(),
+            schedule: self.schedule_of(cron, task),
         }
+    }
+
+    fn schedule_of<T: Task>(&self, cron: &str, task: &T) -> Result<Schedule, Error> {
+        let mut job = self.job_of(task)?.build()?;
+        job.dedupe_key = None;
+        job.not_before = None;
+        job.rules = job.rules().for_copies();
+        Ok(Schedule::new(cron, Name::new(T::QUEUE)?, job))
     }
 }
 

@@ -15,7 +15,7 @@ mod running;
 mod signal;
 mod slots;
 pub(crate) mod typed;
-mod undecodable;
+pub(crate) mod undecodable;
 pub(crate) mod work_stream;
 
 pub use context::{Context, StopReason};
@@ -208,7 +208,8 @@ impl Worker {
 
     /// Runs until the token of [`Worker::shutdown`] is cancelled and the drain has ended. Payloads are decoded from JSON, and
     /// results are encoded to JSON. An empty payload is `null`. A job whose payload cannot be decoded returns to the queue for
-    /// other workers, and is dead after about ten minutes. [`any_error`] adapts a handler that returns another type of error.
+    /// other workers, and is dead after about ten minutes. With NaN or infinity for a float, which JSON lacks, it is dead at once.
+    /// [`any_error`] adapts a handler that returns another type of error.
     ///
     /// # Errors
     /// Fails at once if a name or a setting is invalid, and with `stopped` after [`Queue::shutdown`]. While the queue cannot be

@@ -13,7 +13,9 @@ pub fn shutdown_signal() -> impl Future<Output = ()> + Send + 'static {
     let signals = listen();
     async move {
         match signals {
-            Ok(signals) => drop(select_all(signals).await),
+            Ok(signals) => {
+                select_all(signals).await;
+            }
             Err(error) => {
                 tracing::warn!(%error, "cannot handle signals, so they end the process without a shutdown");
                 std::future::pending().await

@@ -1,6 +1,6 @@
 //! The slots of a worker, which the workers of several queues can share.
 //!
-//! A request for leases cannot be withdrawn, so a worker of an empty queue must not keep slots for its requests. Each queue
+//! Only a new stream withdraws a request for leases, so a worker of an empty queue must not keep slots for its requests. Each queue
 //! therefore requests leases for all free slots, and more leases can arrive than there are slots. Two rules keep that rare and
 //! harmless:
 //!

@@ -2,9 +2,10 @@
 
 use super::{Context, Dead, Handler, IntoJobError, Job, JobError, Retry, undecodable};
 use crate::blobs::is_value_or_command_result;
-use crate::machine::{Blob, Completion, Failure, JobId, Lease, Settlement};
+use crate::machine::{Blob, Completion, Failure, Lease, Settlement};
 use crate::queue::{Queue, from_json, load_failure};
 use async_trait::async_trait;
+use futures::FutureExt as _;
 use quorate_core::error::{Code, Error, Kind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -58,20 +59,6 @@ async fn store_with_files(
     Ok(completion)
 }
 
-/// Decodes the payload of an attempt.
-pub(crate) async fn decode<T: DeserializeOwned>(
-    queue: &Queue,
-    job: JobId,
-    attempt: u32,
-    payload: &[u8],
-) -> Result<T, JobError> {
-    let error = match from_json(payload) {
-        Ok(payload) => return Ok(payload),
-        Err(error) => error,
-    };
-    Err(Box::pin(undecodable::verdict(queue, job, attempt, error)).await)
-}
-
 /// Encodes the result of a handler.
 pub(crate) fn encode(result: &impl Serialize) -> Result<Vec<u8>, JobError> {
     let json = serde_json::to_vec(result);
@@ -89,9 +76,21 @@ pub(crate) fn run<T: DeserializeOwned, R: Serialize, E: IntoJobError, W>(
 where
     W: Future<Output = Result<R, E>>,
 {
-    let work = move |lease: Lease| async move {
-        let payload = decode(queue, lease.job, lease.attempt, &lease.payload).await?;
-        encode(&work(lease, payload).await.map_err(E::into_job_error)?)
+    // An async block would add another copy of the lease to the future of each job.
+    let work = move |lease: Lease| match from_json(&lease.payload) {
+        Ok(payload) => {
+            let encoded = |result: Result<R, E>| encode(&result.map_err(E::into_job_error)?);
+            work(lease, payload).map(encoded).left_future()
+        }
+        Err(error) => {
+            let verdict = async move {
+                match undecodable::lost_number(&error) {
+                    Some(dead) => dead,
+                    None => undecodable::verdict(queue, lease.job, lease.attempt, error).await,
+                }
+            };
+            Box::pin(verdict).map(Err).right_future()
+        }
     };
     run_json(queue, lease, context, work, files)
 }

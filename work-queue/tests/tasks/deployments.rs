@@ -65,3 +65,34 @@ async fn an_empty_payload_is_null() {
         assert_eq!(outcomes(&queue, job).await, [AttemptOutcome::Completed]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn releases_do_not_shorten_the_time_of_a_job() {
+    let queue = TestQueue::new().await;
+    let id = queue.enqueue("double", "text").await.unwrap();
+    for _ in 0..16 {
+        let endless = |_: Job<String>, _: Context| std::future::pending::<anyhow::Result<()>>();
+        let worker = Worker::new(&queue, "double")
+            .drain(Duration::ZERO)
+            .grace(Duration::ZERO);
+        worker.run_until(sleep(SECOND / 10), endless).await.unwrap();
+    }
+    assert!(queue.get(id).await.unwrap().releases >= 16);
+
+    Workers::new(&queue).handle(double).spawn().unwrap();
+    sleep(5 * SECOND).await;
+    assert_eq!(queue.get(id).await.unwrap().state, State::Delayed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn infinity_is_dead_at_once_with_its_reason() {
+    let queue = TestQueue::new().await;
+    let handler = |_: Job<f64>, _: Context| async { anyhow::Ok(()) };
+    Worker::new(&queue, "q").spawn(handler).unwrap();
+    let id = queue.enqueue("q", &f64::INFINITY).await.unwrap();
+    let job = queue.wait_for(id, SECOND).await.unwrap();
+    assert!(
+        job.dead_reason.contains("JSON has no NaN or infinity"),
+        "{job:?}"
+    );
+}

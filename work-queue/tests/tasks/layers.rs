@@ -14,9 +14,9 @@ async fn one_rate_limit_applies_to_all_handlers() {
         .layer(RateLimitLayer::new(1, SECOND));
     workers.handle(async |_: Clean| {}).spawn().unwrap();
     let (start, mut jobs) = (Instant::now(), Vec::new());
-    for number in 0..3 {
+    jobs.push(queue.push(&Clean).await.unwrap().id());
+    for number in 0..5 {
         jobs.push(queue.push(&Double { number }).await.unwrap().id());
-        jobs.push(queue.push(&Clean).await.unwrap().id());
     }
     for job in jobs {
         queue.wait::<Value>(job).await.unwrap();

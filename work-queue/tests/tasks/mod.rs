@@ -40,7 +40,7 @@ impl Task for Clean {
     type Output = ();
 
     fn options(&self, job: JobBuilder) -> JobBuilder {
-        job.max_attempts(3).priority(1)
+        job.max_attempts(3).priority(1).dedupe_key("clean")
     }
 }
 

@@ -107,9 +107,9 @@ async fn a_job_gets_the_next_slot_ahead_of_a_backlog_of_short_jobs() {
 #[tokio::test(start_paused = true)]
 async fn busy_workers_leave_a_job_to_others_and_lease_it_only_once() {
     let queue = TestQueue::new().await;
-    let (_busy, _) = start(&queue, 1);
+    let (_busy, _) = start(&queue, 8);
     sleep(SECOND).await;
-    push::<0>(&queue, 1, 600_000).await;
+    push::<0>(&queue, 8, 600_000).await;
     sleep(SECOND).await;
     let late = push::<1>(&queue, 1, 0).await;
     sleep(30 * SECOND).await;

@@ -142,6 +142,10 @@ impl Engine {
             if let Some(slot) = self.slots.take(self.unusable_slots()) {
                 self.assign(id, slot, now);
             } else if now >= release_at {
+                // Each open request would receive the job again. Only the end of the stream withdraws them.
+                if self.requested > 0 {
+                    self.close_stream();
+                }
                 self.release(id);
             } else {
                 self.waiting.push_back((id, release_at));
