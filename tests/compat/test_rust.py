@@ -17,7 +17,8 @@ from rust.packages import list_features
 FEATURES = {"client": [], "node": [], "server": ["client"], "next-level": []}
 CLIENT, SERVER, HOOK = (f'#[cfg(feature = "{name}")]' for name in ("client", "server", "next-level"))
 # A struct that the documentation lists in a module, and its old path.
-GROUPED, OLD_PATH = "mod own { pub struct S(pub u8); } pub mod m { pub use super::own::S; }", "#[doc(hidden)] pub use own::S;"
+GROUPED = "mod own { pub struct S(pub u8); } pub mod m { pub use super::own::S; }"
+OLD_PATH = "#[doc(hidden)] pub use own::S;"
 
 # Each case is a module before and after a change. A break also has a part of its message.
 BREAKING = {

@@ -1079,6 +1079,10 @@ pub struct WorkRequest {
     pub heartbeat: ::core::option::Option<HeartbeatRequest>,
     #[prost(message, optional, tag = "4")]
     pub settle: ::core::option::Option<WorkSettle>,
+    /// The worker shuts down, and wants no more leases on this stream, whatever its credits. Those of a request that has begun
+    /// can still arrive. Servers before 0.1.3 ignore this.
+    #[prost(bool, tag = "5")]
+    pub draining: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkHello {

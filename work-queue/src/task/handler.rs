@@ -50,15 +50,20 @@ pub struct Environment {
     note = "a handler is an `async fn` whose first argument is `T` or `Job<T>`, by value, where `T` implements `Task`",
     note = "up to five more arguments can be `Shared<S>` for a value of `Workers::state`, `Context` or `Queue`",
     note = "it returns `T::Output` or `Result<T::Output, E>`, where `E` implements `std::error::Error` or is a boxed error, `anyhow::Error`, `eyre::Report`, `JobError` or a text",
-    note = "its future must be `Send`; a closure needs the types of its arguments, and what it captures must be `Clone`, `Send` and `Sync`"
+    note = "a closure needs the types of its arguments, and what it captures must be `Clone`, `Send` and `Sync`"
 )]
 pub trait TaskHandler<Signature>: Send + Sync + 'static {
     #[doc(hidden)]
     const QUEUE: &'static str;
 
+    /// The future of the handler. `Workers::handle` requires it to be `Send`, so that the compiler names the value that is not.
+    type Future;
+
     /// Finds the state for the arguments, and returns the function that runs an attempt.
     #[doc(hidden)]
-    fn bind(self, environment: &Environment) -> Result<RunAttempt, Error>;
+    fn bind(self, environment: &Environment) -> Result<RunAttempt, Error>
+    where
+        Self::Future: Send;
 }
 
 /// The first argument of a handler.
@@ -191,11 +196,16 @@ macro_rules! task_handler {
             F: FnOnce(J, $($argument),*) -> W + Clone + Send + Sync + 'static,
             J: First,
             $($argument: Argument,)*
-            W: Future<Output: Outcome<<J::Task as Task>::Output, Form>> + Send,
+            W: Future<Output: Outcome<<J::Task as Task>::Output, Form>>,
         {
             const QUEUE: &'static str = <J::Task as Task>::QUEUE;
 
-            fn bind(self, environment: &Environment) -> Result<RunAttempt, Error> {
+            type Future = W;
+
+            fn bind(self, environment: &Environment) -> Result<RunAttempt, Error>
+            where
+                W: Send,
+            {
                 $(let $bound = $argument::bind(environment).map_err(missing_state::<J::Task>)?;)*
                 Ok(run_attempt(&environment.queue, move |job, _context| {
                     self.clone()(J::from_job(job), $($argument::for_job(&$bound, _context)),*)

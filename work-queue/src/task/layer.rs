@@ -4,9 +4,11 @@ use super::handler::RunAttempt;
 use crate::worker::{Context, Job, JobError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, poll_fn};
+use std::any::TypeId;
 use std::sync::Arc;
 use std::task::{self, Poll};
 use tokio::sync::Mutex;
+use tower_layer::Layer;
 use tower_service::Service;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -24,7 +26,7 @@ pub struct TaskRequest {
 /// The service that a [layer](super::Workers::layer) wraps. Its response is the JSON of the output. Its error is a boxed
 /// [`Fail`](crate::Fail), [`Retry`](crate::Retry) or [`Dead`](crate::Dead).
 #[derive(Clone)]
-pub struct TaskService(pub(super) RunAttempt);
+pub struct TaskService(RunAttempt);
 
 impl std::fmt::Debug for TaskService {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -47,15 +49,18 @@ impl Service<TaskRequest> for TaskService {
     }
 }
 
-/// Returns the function that passes each attempt to `service`.
-pub(super) fn run_with<S>(service: S) -> RunAttempt
+/// Returns the function that passes each attempt through the layers to `handlers`.
+pub(super) fn wrap<L>(handlers: RunAttempt, layers: &L) -> RunAttempt
 where
-    S: Service<TaskRequest, Response = Vec<u8>, Error: Into<JobError>, Future: Send>
-        + Send
-        + 'static,
+    L: Layer<TaskService, Service: Send + 'static>,
+    L::Service: Service<TaskRequest, Response = Vec<u8>, Error: Into<JobError>, Future: Send>,
 {
+    // Without a layer, jobs need neither the lock nor the conversions of their errors.
+    if TypeId::of::<L::Service>() == TypeId::of::<TaskService>() {
+        return handlers;
+    }
     // One instance serves all jobs, so it need not be `Clone`, which a rate limit is not. The lock is not held while a job runs.
-    let service = Arc::new(Mutex::new(service));
+    let service = Arc::new(Mutex::new(layers.layer(TaskService(handlers))));
     Arc::new(move |request| {
         let service = Arc::clone(&service);
         Box::pin(async move {

@@ -51,7 +51,8 @@ pub trait Task: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The result of the handler.
     type Output: Serialize + DeserializeOwned + 'static;
 
-    /// Sets options for each job of this type, such as `job.max_attempts(10)` or `job.dedupe_key(&self.id)`.
+    /// Sets options for each job of this type, such as `job.max_attempts(10)` or `job.dedupe_key(&self.id)`. The methods that
+    /// take the name of a queue, such as [`Queue::enqueue`], do not call this.
     fn options(&self, job: JobBuilder) -> JobBuilder {
         job
     }
@@ -75,6 +76,28 @@ impl Queue {
             queue: self.clone(),
             task: PhantomData,
         })
+    }
+
+    /// Enqueues many tasks at a high rate, in their order, and returns their number. This is not atomic. It stops at the first
+    /// failure, as a [`Producer`](crate::jobs::Producer) does, and the error says how many of the first tasks are stored.
+    pub async fn push_all<T: Task>(
+        &self,
+        tasks: impl IntoIterator<Item = T>,
+    ) -> Result<u64, Error> {
+        let producer = self.producer(T::QUEUE)?;
+        for task in tasks {
+            let fed = async { producer.feed_job(self.job_of(&task)?.build()?).await };
+            if let Err(mut error) = fed.await {
+                // This succeeds only if the fault is in this task.
+                let stored = producer.finish().await?;
+                error.detail = format!(
+                    "the first {stored} tasks are stored, but not the next one: {}",
+                    error.detail
+                );
+                return Err(error);
+            }
+        }
+        Ok(producer.finish().await?)
     }
 
     fn job_of<T: Task>(&self, task: &T) -> Result<JobBuilder, Error> {

@@ -14,14 +14,13 @@ use quorate_core::error::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tower_layer::Layer;
+use tower_layer::{Identity, Layer, Stack};
 use tower_service::Service;
 
 /// The default number of slots. With one, a long task would delay all other kinds.
 const SLOTS: usize = 8;
 
 type Bind = Box<dyn FnOnce(&Environment) -> Result<RunAttempt, Error> + Send>;
-type Wrap = Box<dyn FnOnce(RunAttempt) -> RunAttempt + Send>;
 
 /// Runs [tasks](super::Task). Their handlers share the state, the slots, the connection and the shutdown.
 ///
@@ -44,16 +43,16 @@ type Wrap = Box<dyn FnOnce(RunAttempt) -> RunAttempt + Send>;
 /// The order of the calls does not matter, except among the layers. All that [`Worker`] says about crashes, blocking and dropping
 /// applies here too.
 #[must_use = "the workers run only after spawn() or run_until()"]
-pub struct Workers {
+pub struct Workers<L = Identity> {
     environment: Environment,
     /// The settings of the worker of each queue.
     worker: Worker,
     handlers: Vec<(&'static str, Bind)>,
-    layers: Vec<Wrap>,
+    layers: L,
     readiness: Readiness,
 }
 
-impl std::fmt::Debug for Workers {
+impl<L> std::fmt::Debug for Workers<L> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let queues: Vec<_> = self.handlers.iter().map(|(queue, _)| queue).collect();
         f.debug_struct("Workers")
@@ -72,13 +71,19 @@ impl Workers {
             },
             worker: Worker::new(queue, "").slots(SLOTS),
             handlers: Vec::new(),
-            layers: Vec::new(),
+            layers: Identity::new(),
             readiness: Readiness::new(queue),
         }
     }
+}
 
+impl<L> Workers<L> {
     /// Adds the handler of a task. [`TaskHandler`] lists the signatures that it may have.
-    pub fn handle<H: TaskHandler<Signature>, Signature>(mut self, handler: H) -> Self {
+    pub fn handle<H, Signature>(mut self, handler: H) -> Self
+    where
+        H: TaskHandler<Signature>,
+        H::Future: Send,
+    {
         let bind = |environment: &Environment| handler.bind(environment);
         self.handlers.push((H::QUEUE, Box::new(bind)));
         self
@@ -112,22 +117,27 @@ impl Workers {
 
     /// Wraps all handlers in one instance of a layer of [tower](https://docs.rs/tower), such as a timeout or a rate limit. A later
     /// layer wraps the earlier ones. An error of a layer counts like one of the handler. A job that waits in a layer has a slot.
-    pub fn layer<L>(mut self, layer: L) -> Self
-    where
-        L: Layer<TaskService> + Send + 'static,
-        L::Service: Service<TaskRequest, Response = Vec<u8>, Error: Into<JobError>, Future: Send>,
-        L::Service: Send + 'static,
-    {
-        let wrap = move |inner| layer::run_with(layer.layer(TaskService(inner)));
-        self.layers.push(Box::new(wrap));
-        self
+    pub fn layer<Outer>(self, layer: Outer) -> Workers<Stack<L, Outer>> {
+        Workers {
+            environment: self.environment,
+            worker: self.worker,
+            handlers: self.handlers,
+            layers: Stack::new(self.layers, layer),
+            readiness: self.readiness,
+        }
     }
 
     /// Returns what a readiness probe checks. It reports that the workers are not ready until they have started.
     pub fn readiness(&self) -> Readiness {
         self.readiness.clone()
     }
+}
 
+impl<L> Workers<L>
+where
+    L: Layer<TaskService, Service: Send + 'static>,
+    L::Service: Service<TaskRequest, Response = Vec<u8>, Error: Into<JobError>, Future: Send>,
+{
     /// Runs until `signal` completes, for example [`shutdown_signal`](crate::shutdown_signal), and the running jobs have ended or
     /// returned to their queues.
     ///
@@ -156,10 +166,7 @@ impl Workers {
             );
         }
         let queues: Vec<&str> = routes.keys().copied().collect();
-        let run = self
-            .layers
-            .into_iter()
-            .fold(router(routes), |inner, wrap| wrap(inner));
+        let run = layer::wrap(router(routes), &self.layers);
         let queue = self.environment.queue;
         let handler: Arc<dyn Handler> = Arc::new(Tasks { queue, run });
         let handlers = queues

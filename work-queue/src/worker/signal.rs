@@ -18,7 +18,7 @@ pub fn shutdown_signal() -> impl Future<Output = ()> + Send + 'static {
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot handle signals, so they end the process without a shutdown");
-                std::future::pending().await
+                std::future::pending::<()>().await;
             }
         }
     }

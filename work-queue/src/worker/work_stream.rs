@@ -133,6 +133,8 @@ struct WorkSession<C> {
     credits: u32,
     /// Whether a request for work waits.
     is_waiting: bool,
+    /// Whether the worker wants no more leases. Otherwise, its credits would bring back each job that it releases.
+    is_draining: bool,
     /// The error that ends the stream after the last response, if any.
     end: Option<Error>,
 }
@@ -188,6 +190,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             in_flight: FuturesUnordered::new(),
             credits: 0,
             is_waiting: false,
+            is_draining: false,
             end: None,
         };
         work.accept(first, guard)?;
@@ -231,6 +234,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             InvalidArgument,
             "hello: only the first message may contain it; open another stream for another worker"
         );
+        self.is_draining |= request.draining;
         self.credits = self.credits.saturating_add(request.credits);
         ensure!(
             self.credits <= CREDITS_MAX,
@@ -341,10 +345,10 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         });
     }
 
-    /// Returns a request for work that uses the free credits. There is none without credits, or when the worker sends no
+    /// Returns a request for work that uses the free credits. There is none without credits, or when the worker drains or sends no
     /// more messages.
     fn request(&mut self) -> Option<LeaseRequest> {
-        let is_over = self.end.is_some() || self.requests.is_terminated();
+        let is_over = self.is_draining || self.end.is_some() || self.requests.is_terminated();
         if self.credits == 0 || is_over {
             return None;
         }

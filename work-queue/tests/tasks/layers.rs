@@ -52,3 +52,19 @@ async fn a_later_layer_wraps_an_earlier_one_and_errors_keep_their_effect() {
     );
     assert_eq!(*log.lock().unwrap(), ["outer clean", "inner clean"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_job_waits_for_an_inner_limit_before_it_enters_an_outer_layer() {
+    let queue = TestQueue::new().await;
+    let (sender, mut entered) = tokio::sync::mpsc::unbounded_channel();
+    let note = MapRequestLayer::new(move |request: TaskRequest| {
+        sender.send(Instant::now()).unwrap();
+        request
+    });
+    let limited = Workers::new(&queue).layer(RateLimitLayer::new(1, 10 * SECOND));
+    limited.layer(note).handle(double).spawn().unwrap();
+    let tasks = [1, 2].map(|number| Double { number });
+    queue.push_all(tasks).await.unwrap();
+    let (first, second) = (entered.recv().await.unwrap(), entered.recv().await.unwrap());
+    assert!(second - first > 9 * SECOND);
+}

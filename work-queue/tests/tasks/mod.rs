@@ -77,6 +77,10 @@ async fn the_options_of_a_push_follow_those_of_its_type() {
     let job = queue.get(second.id()).await.unwrap().job;
     assert_eq!((job.priority, job.max_attempts), (2, Some(3)));
     assert_eq!(queue.pushed::<Clean>().await, Ok(vec![Clean]));
+
+    // These have the dedupe key of their type.
+    assert_eq!(queue.push_all([Clean, Clean, Clean]).await, Ok(3));
+    assert_eq!(queue.pushed::<Clean>().await, Ok(vec![Clean, Clean]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,6 +96,14 @@ async fn a_number_that_json_lacks_is_refused_at_the_push() {
     assert!(error.detail.contains("infinity"), "{error}");
     queue.push(&Scale(0.1, None)).await.unwrap();
     assert_eq!(queue.pushed().await, Ok(vec![Scale(0.1, None)]));
+
+    let tasks = [1.0, 2.0, f64::NAN, 3.0].map(|factor| Scale(factor, None));
+    let error = queue.push_all(tasks).await.unwrap_err();
+    assert!(
+        error.detail.starts_with("the first 2 tasks are stored"),
+        "{error}"
+    );
+    assert_eq!(queue.pushed::<Scale>().await.unwrap().len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,8 +214,11 @@ async fn one_shutdown_ends_all_handlers_within_the_30_seconds_of_kubernetes() {
     let report = report.unwrap();
     assert_eq!((report.completed, report.released), (1, 1));
     assert_eq!(short.wait().await, Ok(1));
-    let job = queue.get(endless.id()).await.unwrap();
-    assert_eq!((job.state, job.failures, job.losses), (State::Ready, 0, 0));
+    // The free slots of workers that shut down do not lease it again.
+    assert_eq!(
+        outcomes(&queue, endless.id()).await,
+        [AttemptOutcome::Released]
+    );
 }
 
 #[tokio::test]

@@ -123,6 +123,7 @@ async fn the_futures_can_move_to_other_tasks() {
     let request = tokio::spawn(async move {
         queue.schedule_task("s", "@daily", &Clean).await?;
         let output = queue.push(&Double { number: 2 }).await?.wait().await?;
+        queue.push_all([Clean]).await?;
         readiness.check().await?;
         anyhow::Ok(output)
     });

@@ -9,6 +9,7 @@ use crate::queue::EXIT_DELAY_MAX;
 use quorate_core::clock;
 use quorate_core::error::Code;
 use quorate_core::types::MonoInstant;
+use quorate_proto::queue as pb;
 use std::time::Duration;
 
 impl Engine {
@@ -95,6 +96,10 @@ impl Engine {
         self.drain_until = Some(now + self.worker.drain);
         self.next_deadline_check = now;
         self.signals.draining.cancel();
+        self.send(pb::WorkRequest {
+            draining: true,
+            ..Default::default()
+        });
         let unconfirmed: Vec<LeaseId> = self
             .held
             .iter()
