@@ -3,17 +3,20 @@
 use super::engine::EngineTask;
 use super::{Readiness, WorkerReport};
 use quorate_core::error::Error;
+use std::panic::AssertUnwindSafe;
 
 /// The workers that [`Worker::spawn`](super::Worker::spawn) or [`Workers::spawn`](crate::Workers::spawn) has started. If this
 /// handle is dropped, they run until the runtime ends, and then return their jobs to the queue.
 #[derive(Debug)]
 pub struct WorkerHandle {
     engines: Vec<EngineTask>,
-    readiness: Readiness,
+    /// The handle is released as unwind safe, and only ever clones this.
+    readiness: AssertUnwindSafe<Readiness>,
 }
 
 impl WorkerHandle {
     pub(super) fn new(engines: Vec<EngineTask>, readiness: Readiness) -> Self {
+        let readiness = AssertUnwindSafe(readiness);
         Self { engines, readiness }
     }
 
