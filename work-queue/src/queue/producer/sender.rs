@@ -9,10 +9,15 @@ use crate::machine::{NewJob, limits, unexpected_reply};
 use crate::queue::{Enqueued, Queue, jobs};
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::types::Name;
-use std::iter;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
+
+/// The longest time for which a request waits for further jobs.
+const GATHER_MAX: Duration = Duration::from_millis(1);
+
+type Pending = mpsc::UnboundedReceiver<PendingJob>;
 
 /// Resolves a receipt.
 pub(super) type Responder = oneshot::Sender<Result<Enqueued, Error>>;
@@ -60,12 +65,12 @@ impl Sender {
     }
 
     /// Sends jobs until the last producer is dropped and no job is left.
-    pub(super) async fn run(mut self, mut pending: mpsc::UnboundedReceiver<PendingJob>) {
-        while let Some(first) = pending.recv().await {
-            let waiting = iter::once(first).chain(iter::from_fn(|| pending.try_recv().ok()));
-            for mut request in jobs::split(waiting, PendingJob::request_bytes) {
+    pub(super) async fn run(mut self, mut pending: Pending) {
+        let mut expected = 0;
+        while let Some(ready) = gather(&mut pending, expected).await {
+            for mut request in jobs::split(ready, PendingJob::request_bytes) {
                 self.remove_abandoned(&mut request);
-                self.send(request).await;
+                expected = self.send(request, &pending).await;
             }
         }
         self.tally.log_unreported();
@@ -94,10 +99,10 @@ impl Sender {
         }
     }
 
-    /// Sends one request and resolves its receipts.
-    async fn send(&mut self, request: Vec<PendingJob>) {
+    /// Sends one request and resolves its receipts. Returns how many jobs were unacknowledged just before that.
+    async fn send(&mut self, request: Vec<PendingJob>, pending: &Pending) -> usize {
         if request.is_empty() {
-            return;
+            return 0;
         }
         let split = |pending: PendingJob| (pending.job, (pending.responder, pending.permit));
         let (jobs, receipts): (Vec<_>, Vec<_>) = request.into_iter().map(split).unzip();
@@ -105,6 +110,7 @@ impl Sender {
             Ok(ids) if ids.len() != receipts.len() => Err(unexpected_reply()),
             added => added,
         };
+        let unacknowledged = receipts.len() + pending.len();
         match &added {
             Ok(ids) => self.tally.store(ids.len()),
             Err(error) => {
@@ -118,6 +124,7 @@ impl Sender {
                 let _ = responder.send(added.as_ref().map(|ids| ids[index]).map_err(Error::clone));
             }
         }
+        unacknowledged
     }
 
     /// Records what the failure of a request means for the jobs behind it.
@@ -134,4 +141,22 @@ impl Sender {
             error.clone()
         });
     }
+}
+
+/// Waits for a job, and returns all that are there. Returns `None` after the last producer is dropped.
+///
+/// Tasks that wait for their receipts send their next jobs right after a response. If the first of them left alone, the others would
+/// wait for its round trip. So this waits a moment until there are as many jobs as `expected`.
+async fn gather(pending: &mut Pending, expected: usize) -> Option<Vec<PendingJob>> {
+    let expected = expected.min(limits::JOBS_PER_ENQUEUE_MAX);
+    let mut ready = Vec::with_capacity(pending.len().max(expected));
+    if pending.recv_many(&mut ready, usize::MAX).await == 0 {
+        return None;
+    }
+    let more = async {
+        while ready.len() < expected && pending.recv_many(&mut ready, usize::MAX).await > 0 {}
+    };
+    // The jobs that are there leave without the others.
+    let _ = tokio::time::timeout(GATHER_MAX, more).await;
+    Some(ready)
 }
