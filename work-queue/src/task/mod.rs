@@ -88,7 +88,7 @@ impl Queue {
         for task in tasks {
             let fed = async { producer.feed_job(self.job_of(&task)?.build()?).await };
             if let Err(mut error) = fed.await {
-                // This succeeds only if the fault is in this task.
+                // If an earlier task has failed, `finish` returns that failure instead.
                 let stored = producer.finish().await?;
                 error.detail = format!(
                     "the first {stored} tasks are stored, but not the next one: {}",

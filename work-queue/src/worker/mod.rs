@@ -278,7 +278,7 @@ impl Worker {
         self.start_each(vec![(&self.queue_name, handler)], readiness)
     }
 
-    /// Starts a worker with these settings for each of the queues, or none. They share the slots.
+    /// Starts a worker with these settings for each of the queues. They share the slots. After an error, none has started.
     pub(crate) fn start_each(
         &self,
         handlers: Vec<(&str, Arc<dyn Handler>)>,
