@@ -19,6 +19,8 @@ mod forward;
 mod leaf;
 #[cfg(feature = "client")]
 mod scatter;
+#[cfg(feature = "client")]
+mod warning;
 
 // These modules are for the other crates of Quorate, and can change in any version.
 #[cfg(feature = "server")]
@@ -71,4 +73,5 @@ pub use {
     merge::MergeSpec,
     root::{Answer, ScatterRequest},
     scatter::{Builder, Scatter},
+    warning::Warning,
 };

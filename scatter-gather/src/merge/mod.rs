@@ -63,6 +63,7 @@ pub use spec::{HttpOptions, MergeContainer, MergeSpec, NoOptions, PointerOptions
 pub(crate) use top_k::KEPT_MAX;
 pub use top_k::TopKOptions;
 
+use crate::Warning;
 use crate::gather::Reason;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -218,6 +219,11 @@ pub trait MergeAccumulator: Send {
     /// Adds the whole answer of a shard. It is called at most once for each shard. An error must leave the state
     /// unchanged.
     fn push(&mut self, answer: ShardAnswer) -> Result<(), RejectedAnswer>;
+
+    /// Returns what the result leaves out of the answers. It is called after the last answer.
+    fn warnings(&self) -> Vec<Warning> {
+        Vec::new()
+    }
 
     /// Returns the intermediate state in a form that an accumulator of the same kind accepts as a nested answer.
     fn partial(self: Box<Self>) -> Result<Merged, MergeFailure>;
