@@ -8,6 +8,7 @@ use quorate_core::Error;
 use quorate_core::client::{self, Cluster};
 use quorate_core::runtime::settings::{BlobsUrl, ClientFlags, FlagValues, Flags};
 use quorate_core::runtime::{Pattern, Settings};
+use quorate_core::store::LeaseStore;
 use quorate_leader_election::Election;
 use quorate_leader_election::server::store_of;
 use quorate_proto::cluster::GetResponse;
@@ -238,11 +239,20 @@ pub(crate) fn has_store(flags: &ClientFlags) -> bool {
 
 /// Returns a client of leader election. It connects with the first request.
 pub(crate) fn election(flags: &ClientFlags) -> Outcome<Election> {
+    Ok(election_and_store(flags)?.0)
+}
+
+/// Works like [`election`], and also returns the store if the client uses one.
+pub(crate) fn election_and_store(
+    flags: &ClientFlags,
+) -> Outcome<(Election, Option<Arc<dyn LeaseStore>>)> {
     let settings = load(Pattern::LeaderElection, &flags.values)?;
-    match store_of(&settings)? {
-        Some(store) => Ok(Election::from_store(store)),
-        None => Election::connect_with(&settings.cluster()?).map_err(Failure::config),
-    }
+    let store = store_of(&settings)?;
+    let election = match &store {
+        Some(store) => Election::from_store(Arc::clone(store)),
+        None => Election::connect_with(&settings.cluster()?).map_err(Failure::config)?,
+    };
+    Ok((election, store))
 }
 
 /// Returns a client that administers the cluster that the settings name. It works for every pattern.

@@ -1,6 +1,6 @@
 //! The signals that end a process.
 
-use crate::system::{ignores_hangup, is_child_of_own_program};
+use crate::system::{ignores, is_child_of_own_program};
 use rustix::process::Signal;
 use std::future::pending;
 use std::io;
@@ -32,7 +32,7 @@ impl EndSignals {
     /// # Errors
     /// The signal handlers cannot be installed.
     pub fn new() -> io::Result<Self> {
-        let hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup()));
+        let hangup = (!ignores(Signal::HUP)).then(|| signal(SignalKind::hangup()));
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,

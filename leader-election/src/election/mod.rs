@@ -182,6 +182,12 @@ impl Election {
         Arc::clone(&self.sessions.service)
     }
 
+    /// Returns the ID of this process as a candidate.
+    #[doc(hidden)]
+    pub fn candidate_id(&self) -> &Name {
+        &self.candidate
+    }
+
     /// Returns a campaign for an election. Awaiting it waits until this process leads, also during an outage.
     pub fn campaign(&self, election: &str) -> Campaign {
         Campaign::new(self.clone(), election)

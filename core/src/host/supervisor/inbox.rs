@@ -64,6 +64,17 @@ impl Read for Inbox {
     }
 }
 
+/// Receives a message of one byte, and returns the file that comes with it.
+pub(super) fn receive_file(input: File) -> io::Result<OwnedFd> {
+    let files = Some(Vec::new());
+    let mut inbox = Inbox { input, files };
+    inbox.read_exact(&mut [0])?;
+    let file = inbox.files.into_iter().flatten().next();
+    let file = file.ok_or_else(|| io::Error::other("the input has not arrived"))?;
+    fcntl_setfd(&file, FdFlags::CLOEXEC)?;
+    Ok(file)
+}
+
 /// Starts a thread that passes the messages on. The last one is [`Event::Closed`].
 pub(super) fn listen(input: File, takes_commands: bool, events: Sender<Event>) -> io::Result<()> {
     let files = takes_commands.then(Vec::new);

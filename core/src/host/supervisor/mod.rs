@@ -25,8 +25,10 @@
 //! If the command is the client of a container engine, the engine and the name of the container precede `--`. The supervisor then
 //! also removes the container, and reports `container N` before the exit.
 //!
-//! The supervisors of a worker can run several commands, one after the other; see `pool.rs`.
+//! The supervisors of a worker can run several commands, one after the other; see `pool.rs`. `attached.rs` has what a command
+//! needs that gets the input and the signals of this process.
 
+mod attached;
 #[doc(hidden)]
 pub mod container;
 mod control_group;
@@ -49,17 +51,19 @@ use container::{Container, ContainerEnd};
 use control_group::ControlGroup;
 use futures::StreamExt as _;
 use rustix::io::Errno;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group, waitid,
     waitpid,
 };
 use std::ffi::{OsStr, OsString};
-use std::io;
-use std::os::fd::OwnedFd;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -248,6 +252,7 @@ pub struct Supervised {
     deadline: MonoInstant,
     container: Option<Container>,
     container_end: Option<ContainerEnd>,
+    attached: attached::Reports,
 }
 
 impl Supervised {
@@ -311,7 +316,27 @@ impl Supervised {
             deadline: clock::boottime(),
             container,
             container_end: None,
+            attached: attached::Reports::default(),
         })
+    }
+
+    /// Sends a message to the supervisor, with at most two open files.
+    async fn send_with_files(
+        &mut self,
+        message: &[u8],
+        files: &[BorrowedFd<'_>],
+    ) -> io::Result<()> {
+        let control = self.control.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        let socket: &UnixStream = control.as_ref();
+        let sent = socket.async_io(Interest::WRITABLE, || {
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+            let mut added = SendAncillaryBuffer::new(&mut space);
+            added.push(SendAncillaryMessage::ScmRights(files));
+            let parts = [IoSlice::new(message)];
+            Ok(sendmsg(socket, &parts, &mut added, SendFlags::empty())?)
+        });
+        let sent = sent.await?;
+        control.write_all(&message[sent..]).await
     }
 
     /// Waits until the supervisor has started the command.
@@ -339,6 +364,8 @@ impl Supervised {
                 report = self.next_report() => match report {
                     Ok(("exit", code)) => self.exit = Some(Exit::Code(code)),
                     Ok(("container", end)) => self.container_end = Some(ContainerEnd::from_report(end)),
+                    Ok(("stopped", signal)) => self.attached.stopped_by = signal.try_into().ok(),
+                    Ok(("left", count)) => self.attached.processes_left = count,
                     Ok((word, signal)) => {
                         self.exit = Some(Exit::Signal(signal));
                         self.was_killed = word == "killed";
@@ -492,6 +519,8 @@ impl Supervised {
                 "killed",
                 "container",
                 "idle",
+                "stopped",
+                "left",
             ];
             let word = known.into_iter().find(|known| *known == word)?;
             Some((word, number.parse().ok()?))

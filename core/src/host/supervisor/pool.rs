@@ -11,17 +11,13 @@ use super::inbox::START;
 use super::{EXIT_USAGE, EXTEND_INTERVAL, Helper, Isolation, POOL, Supervised};
 use crate::types::MonoInstant;
 use crate::{codec, lock};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Signal, kill_process};
-use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
+use std::io;
 use std::ops::{Deref, DerefMut};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use tokio::io::{AsyncWriteExt as _, Interest};
-use tokio::net::UnixStream;
 
 /// The idle supervisors for one kind of command. They are no more than the commands that have run at the same time.
 #[derive(Debug)]
@@ -116,18 +112,8 @@ impl Supervised {
         self.deadline = deadline;
         let content = codec::encode(&(launch, deadline.0));
         let message = [format!("{START}{}\n", content.len()).as_bytes(), &content].concat();
-        let control = self.control.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-        let socket: &UnixStream = control.as_ref();
-        let sent = socket.async_io(Interest::WRITABLE, || {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-            let files = files.each_ref().map(OwnedFd::as_fd);
-            let mut added = SendAncillaryBuffer::new(&mut space);
-            added.push(SendAncillaryMessage::ScmRights(&files));
-            let parts = [IoSlice::new(&message)];
-            Ok(sendmsg(socket, &parts, &mut added, SendFlags::empty())?)
-        });
-        let sent = sent.await?;
-        control.write_all(&message[sent..]).await?;
+        let files = files.each_ref().map(OwnedFd::as_fd);
+        self.send_with_files(&message, &files).await?;
         self.started().await
     }
 

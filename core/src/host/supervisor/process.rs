@@ -1,5 +1,6 @@
 //! The code that runs in the process of a supervisor.
 
+use super::attached;
 use super::container::{self, Container, ContainerEnd};
 use super::control_group::ControlGroup;
 use super::inbox::{self, Event};
@@ -20,7 +21,7 @@ use rustix::process::{
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -111,7 +112,10 @@ fn supervise(mut args: impl Iterator<Item = OsString>, may_close: fn(i32) -> boo
         (Some(deadline), Some(isolation)) if !argv.is_empty() => {
             let supervisor = prepare(isolation, may_close)
                 .and_then(|()| Supervisor::new(isolation, container.clone(), false));
-            supervisor.and_then(|mut it| it.run(it.command(&argv), MonoInstant(deadline)).map(drop))
+            supervisor.and_then(|mut supervisor| {
+                let command = supervisor.command(&argv);
+                supervisor.run(command, MonoInstant(deadline)).map(drop)
+            })
         }
         _ => {
             let _ = writeln!(io::stderr(), "usage: DEADLINE ISOLATION -- COMMAND…");
@@ -163,12 +167,24 @@ struct Supervisor {
     may_stay: bool,
     /// The signals that were blocked at the start, which commands inherit.
     mask: SigSet,
+    /// Whether the command is [`attached`].
+    is_attached: bool,
+    /// The input of the command, until it starts.
+    input: Option<OwnedFd>,
 }
 
 impl Supervisor {
     fn new(isolation: Isolation, container: Option<Container>, may_stay: bool) -> io::Result<Self> {
         let socket = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let (mask, (events, received)) = (SigSet::thread_get_mask()?, channel());
+        let is_attached = attached::is_selected();
+        let input = attached::receive_input(&socket)?;
+        // The parent of an attached command blocks the signals that it waits for.
+        let mask = if is_attached {
+            SigSet::empty()
+        } else {
+            SigSet::thread_get_mask()?
+        };
+        let (events, received) = channel();
         let control_group = container.is_none().then(ControlGroup::enter).flatten();
         // The thread inherits that all signals are blocked.
         SigSet::all().thread_block()?;
@@ -183,6 +199,8 @@ impl Supervisor {
             control_group,
             may_stay,
             mask,
+            is_attached,
+            input,
         })
     }
 
@@ -213,10 +231,14 @@ impl Supervisor {
         }
     }
 
-    fn command(&self, argv: &[OsString]) -> Command {
+    fn command(&mut self, argv: &[OsString]) -> Command {
         let mut command = Command::new(argv.first().cloned().unwrap_or_default());
         command.args(argv.iter().skip(1));
-        command.process_group(0).stdin(Stdio::null());
+        let input = self.input.take().map_or_else(Stdio::null, Stdio::from);
+        command.process_group(0).stdin(input);
+        if self.is_attached {
+            command.env_remove(attached::VARIABLE);
+        }
         if let Isolation::User { uid, gid } = self.isolation {
             command.uid(uid).gid(gid);
         }
@@ -264,7 +286,21 @@ impl Supervisor {
     /// Enforces the deadline until the command exits. Also returns whether that deadline has passed.
     fn watch(&mut self, group: Pid, mut deadline: MonoInstant) -> io::Result<(Exit, bool)> {
         let (start, mut killed_since) = (Instant::now(), None);
+        let mut is_terminating = false;
+        let mut exited: Option<(Exit, Instant)> = None;
         loop {
+            if let Some((exit, at)) = exited {
+                // A shell ends at once on SIGTERM, while the program that it has started still cleans up.
+                let has_time = is_terminating || at.elapsed() < attached::LINGER_MAX;
+                let may_linger = self.is_attached && has_time && killed_since.is_none();
+                if !(may_linger && attached::group_survives(group)) {
+                    return Ok((exit, killed_since.is_some()));
+                }
+            } else if self.is_attached
+                && let Some(signal) = attached::stop_change(group)
+            {
+                self.report("stopped", signal);
+            }
             let mut left = deadline
                 .saturating_duration_since(clock::boottime())
                 .min(CHECK_INTERVAL);
@@ -288,11 +324,12 @@ impl Supervisor {
                     deadline = deadline.max(later);
                 }
                 Ok(Event::Terminate) => {
+                    is_terminating = true;
                     let _ = kill_process_group(group, Signal::TERM);
                     let _ = kill_process_group(group, Signal::CONT);
                 }
                 Ok(Event::Closed | Event::Start(..)) => deadline = MonoInstant(0),
-                Ok(Event::Exited(exit)) => return Ok((exit?, killed_since.is_some())),
+                Ok(Event::Exited(exit)) => exited = Some((exit?, Instant::now())),
                 Ok(Event::Extended(_)) | Err(_) => {}
             }
         }
@@ -312,6 +349,12 @@ impl Supervisor {
                 ContainerEnd::EngineFailed
             };
             self.report("container", end as i32);
+        }
+        if self.is_attached {
+            let left = attached::survivors(Pid::from_child(&child)).len();
+            if left > 0 && !has_killed {
+                self.report("left", i32::try_from(left).unwrap_or(i32::MAX));
+            }
         }
         // The group is killed before the command is reaped, because an unrelated process can reuse its ID after that.
         kill_group(Pid::from_child(&child));

@@ -5,7 +5,7 @@ use crate::types::MonoInstant;
 use nix::errno::Errno;
 use nix::sys::event::{EvFlags, EventFilter, FilterFlag, KEvent, Kqueue};
 use rustix::io::retry_on_intr;
-use rustix::process::{Pid, geteuid, test_kill_process};
+use rustix::process::{Pid, Signal, geteuid, test_kill_process};
 use rustix::time::ClockId;
 use std::fs::File;
 use std::io;
@@ -75,7 +75,7 @@ pub fn own_program() -> io::Result<PathBuf> {
 }
 
 /// Only the names of the programs are compared.
-pub(crate) fn is_child_of_own_program() -> bool {
+pub fn is_child_of_own_program() -> bool {
     let parent = std::os::unix::process::parent_id().to_string();
     match (
         ask("/bin/ps", &["-o", "comm=", "-p", &parent]),
@@ -86,9 +86,9 @@ pub(crate) fn is_child_of_own_program() -> bool {
     }
 }
 
-/// A child inherits that a signal is ignored, and then survives it.
-pub(crate) fn ignores_hangup() -> bool {
-    ask("/bin/sh", &["-c", "kill -HUP $$"]).is_some()
+/// A child inherits that a signal is ignored, and then survives it. Only SIGHUP is tried, because others would dump core.
+pub fn ignores(signal: Signal) -> bool {
+    signal == Signal::HUP && ask("/bin/sh", &["-c", "kill -HUP $$"]).is_some()
 }
 
 /// Pending signals are not visible.

@@ -70,16 +70,16 @@ pub fn own_program() -> io::Result<PathBuf> {
 }
 
 /// Whether the parent of this process runs the same program.
-pub(crate) fn is_child_of_own_program() -> bool {
+pub fn is_child_of_own_program() -> bool {
     let parent = std::os::unix::process::parent_id();
     let parent = fs::read_link(format!("/proc/{parent}/exe"));
     parent.is_ok_and(|parent| std::env::current_exe().is_ok_and(|own| own == parent))
 }
 
-/// Whether this process ignores SIGHUP, as after `nohup`.
-pub(crate) fn ignores_hangup() -> bool {
+/// Whether this process ignores a signal, as it does with SIGHUP after `nohup`.
+pub fn ignores(signal: Signal) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    lists(&status, "SigIgn:", Signal::HUP)
+    lists(&status, "SigIgn:", signal)
 }
 
 /// Whether a process that blocks all signals has received one that ends a process. Without an ID, this is the calling process.
