@@ -10,6 +10,7 @@ pub async fn scatter(east: [&str; 2], west: [&str; 2]) -> anyhow::Result<(String
         .shard("east", east)
         .shard("west", west)
         .policy(PolicySpec::Deadline)
+        .idempotent(true)
         .hedge(HedgeSpec::quantile(0.95))
         .merge(MergeSpec::sum("/value")?)
         .build()?;

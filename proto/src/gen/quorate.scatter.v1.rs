@@ -19,6 +19,9 @@ pub struct QueryRequest {
     /// Whether the report lists every call that was sent or considered.
     #[prost(bool, tag = "6")]
     pub explain: bool,
+    /// Only the shards with these IDs. Not together with `keys` or `range`.
+    #[prost(string, repeated, tag = "7")]
+    pub shards: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// From the first key (inclusive) to the second (exclusive). Empty means the beginning or the end.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -91,6 +94,18 @@ pub struct Account {
     /// Set if the request contained `explain`.
     #[prost(message, optional, tag = "8")]
     pub explanation: ::core::option::Option<Explanation>,
+    /// Reasons why the result may not be what the caller expects. They do not make it incomplete.
+    #[prost(message, repeated, tag = "9")]
+    pub warnings: ::prost::alloc::vec::Vec<Warning>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Warning {
+    /// The kind of the warning, which is stable, such as `ignored_body`.
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    /// Names what is concerned, and says what to change.
+    #[prost(string, tag = "2")]
+    pub detail: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Map {

@@ -1,9 +1,11 @@
 //! Definitions of fan-outs, and the state of their replicas.
 
 use super::Api;
+use crate::Warning;
 use crate::definition::FanoutSpec;
 use crate::root::{Fanout, Origin, TargetsView};
 use axum::extract::State;
+use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use quorate_core::access::{Role, Scope};
 use quorate_core::error::Error;
@@ -32,6 +34,10 @@ struct View {
     /// `api` or `file`.
     origin: Origin,
     definition: FanoutSpec,
+    /// Reasons why the definition may not do what its author expects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<Warning>,
 }
 
 impl From<&Fanout> for View {
@@ -41,7 +47,16 @@ impl From<&Fanout> for View {
             version: fanout.version(),
             origin: fanout.origin(),
             definition: fanout.spec().clone(),
+            warnings: fanout.warnings().to_vec(),
         }
+    }
+}
+
+impl IntoResponse for View {
+    fn into_response(self) -> Response {
+        let mut response = axum::Json(&self).into_response();
+        Warning::write_headers(&self.warnings, response.headers_mut());
+        response
     }
 }
 
@@ -67,32 +82,34 @@ async fn list(State(api): State<Api>, QueryCaller(caller): QueryCaller) -> axum:
 /// Returns a fan-out with its definition.
 #[utoipa::path(get, path = "/v1/fanouts/{fanout}", tag = "fanouts", params(("fanout" = Name, Path)),
     responses(
-        (status = 200, description = "the fan-out", body = View),
+        (status = 200, description = "the fan-out", body = View,
+            headers(("quorate-warning" = String, description = "CODE: DETAIL, for each of `warnings`"))),
     ))]
 async fn get(
     State(api): State<Api>,
     QueryCaller(caller): QueryCaller,
     Path(fanout): Path<Name>,
-) -> Result<axum::Json<View>, Error> {
+) -> Result<View, Error> {
     let fanout = api.read(&caller, &fanout).await?;
-    Ok(axum::Json(View::from(&*fanout)))
+    Ok(View::from(&*fanout))
 }
 
 /// Defines a fan-out or replaces its definition, only in this process. The request is idempotent.
 #[utoipa::path(put, path = "/v1/fanouts/{fanout}", tag = "fanouts", params(("fanout" = Name, Path)),
     request_body(content = FanoutSpec, description = "The definition"),
     responses(
-        (status = 200, description = "the definition is used", body = View),
+        (status = 200, description = "the definition is used", body = View,
+            headers(("quorate-warning" = String, description = "CODE: DETAIL, for each of `warnings`"))),
     ))]
 async fn put(
     State(api): State<Api>,
     QueryCaller(caller): QueryCaller,
     Path(fanout): Path<Name>,
     Json(spec): Json<FanoutSpec>,
-) -> Result<axum::Json<View>, Error> {
+) -> Result<View, Error> {
     let put = || api.root.put(&fanout, spec, Origin::Api);
     let fanout = api.define(&caller, "put_fanout", &fanout, put).await?;
-    Ok(axum::Json(View::from(&*fanout)))
+    Ok(View::from(&*fanout))
 }
 
 /// Deletes a fan-out. Requests in flight finish.

@@ -4,6 +4,7 @@
 //! know that a request is scattered.
 
 mod dashboard;
+mod failure;
 mod fanouts;
 mod gate;
 pub mod grpc;

@@ -1,18 +1,12 @@
 //! Queries: `POST /v1/fanouts/{f}/query`, and the routes of fan-outs.
 
 use super::Api;
-use crate::application;
 use crate::forward;
-use crate::pool::Reply;
-use crate::root::{
-    Answer, ENVELOPE, Envelope, Fanout, REJECTED, ROUTE, RequestSource, ScatterRequest,
-};
+use crate::root::{Answer, ENVELOPE, Envelope, Fanout, ROUTE, RequestSource, ScatterRequest};
+use crate::{Warning, application};
 use axum::extract::{FromRequest as _, Request, State};
 use axum::response::Response;
-use http::header::{
-    ACCEPT, ALLOW, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue,
-    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
-};
+use http::header::{ACCEPT, HeaderValue};
 use http::{HeaderMap, Method, StatusCode, Uri};
 use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error};
@@ -31,16 +25,18 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 
 /// Sends the body to every shard and returns the merged answers.
 ///
-/// The headers `Quorate-Complete`, `Quorate-Shards` and `Quorate-Map-Version` describe the answer. With `Accept:
-/// application/vnd.quorate.answer+json`, the response contains the report of every shard, and with `Quorate-Explain: 1`
-/// also all calls. `Quorate-Key` and `Quorate-Range` select shards, and `Quorate-Deadline-Ms` is the time that is left.
+/// The headers `Quorate-Complete`, `Quorate-Shards`, `Quorate-Map-Version` and `Quorate-Warning` describe the answer. With
+/// `Accept: application/vnd.quorate.answer+json`, the response contains the report of every shard, and with
+/// `Quorate-Explain: 1` also all calls. With both, a problem has the members `shards`, `explain` and `warnings` of the
+/// envelope. `Quorate-Shard`, `Quorate-Key` or `Quorate-Range` selects shards, and `Quorate-Deadline-Ms` is the time that is left.
 #[utoipa::path(post, path = "/v1/fanouts/{fanout}/query", tag = "query",
     params(
         ("fanout" = Name, Path),
         ("quorate-key" = Option<String>, Header, nullable = false, description = "call only the shard of this key, with other characters as %XX; can be repeated"),
         ("quorate-range" = Option<String>, Header, nullable = false, description = "FROM,TO: call only the shards with keys in this range"),
-        ("quorate-deadline-ms" = Option<u64>, Header, nullable = false, description = "the time that is left"),
+        ("quorate-deadline-ms" = Option<u64>, Header, nullable = false, description = "the time that is left; it can only shorten timeout_ms of the definition"),
         ("quorate-explain" = Option<u8>, Header, nullable = false, description = "1: the envelope contains all calls"),
+        ("quorate-shard" = Option<String>, Header, nullable = false, description = "call only the shard with this ID, with % as %25; can be repeated, or list several with commas"),
     ),
     request_body(content = Option<serde_json::Value>, description = "is sent to the shards unchanged", content_type = "*/*"),
     responses(
@@ -50,6 +46,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
                 ("quorate-complete" = bool, description = "every planned shard was merged whole"),
                 ("quorate-shards" = String, description = "planned=…;merged=…;failed=…;timed_out=…;skipped=…;unneeded=…"),
                 ("quorate-map-version" = u64, description = "version of the map of shards"),
+                ("quorate-warning" = String, description = "CODE: DETAIL, with % and bytes beyond printable ASCII as %XX; one header for each warning, also on errors"),
             )),
     ))]
 async fn query(
@@ -72,7 +69,7 @@ async fn query(
         return Box::pin(route(State(api), request)).await;
     }
     let caller = caller(request.extensions());
-    let mut rejection = None;
+    let mut failure = None;
     let ask = async {
         let fanout = api.root.fanout(&fanout)?;
         if changes_method && fanout.spec().request.method.is_none() {
@@ -86,14 +83,14 @@ async fn query(
             RequestSource::Query,
             String::new(),
             request,
-            &mut rejection,
+            &mut failure,
         )
         .await
     };
     let result = caller
         .authorized("query", Role::Producer, (&fanout).into(), pin!(ask))
         .await;
-    result.or_else(|error| rejection.as_deref().map(reject).ok_or(error))
+    result.or_else(|error| failure.ok_or(error))
 }
 
 /// Returns the request that the parent in a tree has received on one of its routes.
@@ -130,19 +127,19 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
             if !is_allowed {
                 return Err(caller.forbid("query", Role::Producer, "the fan-out of this route"));
             }
-            let mut rejection = None;
+            let mut failure = None;
             let ask = ask(
                 &api,
                 &fanout,
                 RequestSource::Route,
                 path,
                 request,
-                &mut rejection,
+                &mut failure,
             );
             let result = caller
                 .audited("query", Role::Producer, fanout.name(), pin!(ask))
                 .await;
-            result.or_else(|error| rejection.as_deref().map(reject).ok_or(error))
+            result.or_else(|error| failure.ok_or(error))
         }
         None => {
             let headers = request.headers().clone();
@@ -151,14 +148,14 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
     }
 }
 
-/// Answers a request. If all shards reject it, the error is only for the audit log, and `rejection` has their response.
+/// Answers a request. If the fan-out has no answer, the error is only for the audit log, and `failure` has the response.
 async fn ask(
     api: &Api,
     fanout: &Arc<Fanout>,
     source: RequestSource,
     path: String,
     mut request: Request,
-    rejection: &mut Option<Box<Reply>>,
+    failure: &mut Option<Response>,
 ) -> Result<Response, Error> {
     let limit = usize::try_from(fanout.spec().limits.body_bytes).unwrap_or(usize::MAX);
     request.extensions_mut().insert(BodyLimit(limit));
@@ -175,26 +172,18 @@ async fn ask(
     request.method = method;
     request.query = uri.query().unwrap_or_default().to_owned();
     request.path = path;
-    let rejection = (source == RequestSource::Route || request.nested).then_some(rejection);
-    let answer = api.root.ask_or_reject(fanout, &request, rejection).await?;
-    respond(&answer, envelope, explain)
-}
-
-/// Returns the response of a shard that has rejected the request, with the headers that its body and status need.
-fn reject(reply: &Reply) -> Response {
-    let mut response = application::respond(None, reply.body.clone());
-    *response.status_mut() = reply.status;
-    let headers = response.headers_mut();
-    for name in [CONTENT_TYPE, CONTENT_ENCODING, WWW_AUTHENTICATE, ALLOW] {
-        for value in reply.headers.get_all(&name) {
-            headers.append(&name, value.clone());
+    let accepts_rejection = source == RequestSource::Route || request.nested;
+    match api
+        .root
+        .ask_in_detail(fanout, &request, accepts_rejection)
+        .await
+    {
+        Ok(answer) => respond(&answer, envelope, explain),
+        Err(failed) => {
+            *failure = Some(super::failure::respond(&failed, envelope && explain));
+            Err(failed.error)
         }
     }
-    headers.insert(REJECTED, HeaderValue::from_static("1"));
-    // Error pages often quote the request, so a browser must not run them with the origin of the root.
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
 }
 
 fn wants_envelope(headers: &HeaderMap) -> bool {
@@ -222,5 +211,6 @@ fn respond(answer: &Answer, envelope: bool, explain: bool) -> Result<Response, E
         headers.insert("quorate-shards", shards);
     }
     headers.insert("quorate-map-version", answer.report.map.version.into());
+    Warning::write_headers(answer.warnings(), headers);
     Ok(response)
 }

@@ -1,4 +1,4 @@
-//! Finds the shards that contain a key or a range of keys.
+//! Finds the shards that contain a key or a range of keys, and the shard with an ID.
 //!
 //! With ranges, a key belongs to the shard whose range contains it. Without ranges, it belongs to the shard with the highest
 //! hash of key and shard ID. This is rendezvous hashing (Thaler and Ravishankar 1998). When a shard is added or removed, only
@@ -6,9 +6,11 @@
 
 use super::ShardSpec;
 use super::check::cut;
+use crate::warning::quoted_names;
 use quorate_core::hash;
+use std::collections::BTreeMap;
 
-/// The reason why no shard was found for a key or a range.
+/// The reason why no shard was found for a key, a range or an ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyError {
     /// The key is in no range.
@@ -20,12 +22,17 @@ pub(crate) enum KeyError {
     /// The range is empty.
     #[error("the range from {0:?} to {1:?} is empty")]
     Empty(String, String),
+    /// No shard has the ID. The second text lists some that exist.
+    #[error("there is no shard {0:?}: the shards of this fan-out are {1}")]
+    UnknownId(String, String),
 }
 
 /// The ranges of the shards, or their IDs.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     ids: Vec<String>,
+    /// The position of each ID.
+    positions: BTreeMap<String, usize>,
     /// The start, the end, and the position of the shard, ordered by the start. An empty end is the end of all keys.
     ranges: Option<Vec<(String, String, usize)>>,
 }
@@ -41,10 +48,30 @@ impl Keys {
         if let Some(ranges) = &mut ranges {
             ranges.sort();
         }
+        let ids: Vec<String> = shards.iter().map(|shard| shard.id.clone()).collect();
         Self {
-            ids: shards.iter().map(|shard| shard.id.clone()).collect(),
+            positions: ids.iter().cloned().zip(0..).collect(),
+            ids,
             ranges,
         }
+    }
+
+    /// Whether keys select shards by their ranges, and not by a hash.
+    pub(crate) fn has_ranges(&self) -> bool {
+        self.ranges.is_some()
+    }
+
+    /// Returns the position of the shard with this ID, if there is one.
+    pub(crate) fn position(&self, id: &str) -> Option<usize> {
+        self.positions.get(id).copied()
+    }
+
+    /// Returns the position of the shard with this ID, or an error that lists known IDs.
+    pub(crate) fn shard_with_id(&self, id: &str) -> Result<usize, KeyError> {
+        self.position(id).ok_or_else(|| {
+            let known = quoted_names(self.ids.iter().map(String::as_str));
+            KeyError::UnknownId(cut(id), known)
+        })
     }
 
     /// Returns the position of the shard of a key.

@@ -6,12 +6,15 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod check;
+mod duplicates;
+mod forwarding;
 mod keys;
 mod numbered;
 mod page;
 mod policy;
 mod replica_source;
 mod template;
+mod warnings;
 
 #[cfg(test)]
 mod tests;
@@ -20,12 +23,13 @@ mod tests;
 pub use crate::pool::{AdmissionCaps, Protocol};
 pub(crate) use check::FANOUTS_MAX;
 pub use check::{ATTEMPTS_MAX, SHARDS_MAX, TIMEOUT_MS_MAX};
+pub(crate) use duplicates::Duplicate;
 pub use keys::rendezvous;
 pub(crate) use keys::{KeyError, Keys};
-pub(crate) use page::Paged;
 pub use page::{
     ConstantParameter, CountParameter, DerivedMember, PageSpec, RefusedParameter, SortParameter,
 };
+pub(crate) use page::{Paged, parameter_names};
 pub use policy::{PolicyOptions, PolicySpec};
 #[cfg(feature = "kubernetes")]
 pub(crate) use replica_source::EndpointName;
@@ -57,7 +61,7 @@ pub struct FanoutSpec {
     #[serde(default)]
     #[cfg_attr(feature = "server", schema(value_type = crate::api::schema::Policy))]
     pub policy: PolicySpec,
-    /// The longest duration of a request in milliseconds, including the response.
+    /// The longest duration of a request in milliseconds, including the response. A caller can only shorten it.
     #[serde(default = "timeout_ms")]
     pub timeout_ms: u64,
     /// The part of it that is reserved for merging and responding, up to half. Absent: a twentieth, at most 50 ms.
@@ -106,7 +110,8 @@ pub struct FanoutSpec {
     pub limits: LimitsSpec,
 }
 
-const fn timeout_ms() -> u64 {
+/// The default of [`FanoutSpec::timeout_ms`].
+pub(crate) const fn timeout_ms() -> u64 {
     1_000
 }
 
@@ -258,8 +263,8 @@ pub struct RequestSpec {
     /// The method.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// The path and query after the URL of the replica. Absent: nothing for `/query`, and those of the request for
-    /// routes.
+    /// The path and query after the URL of the replica. The leaves receive the query string of the request only where
+    /// `${query}` stands. Absent: the query string of the request, and for routes also its path.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// Additional headers.

@@ -100,12 +100,38 @@ impl Template {
         self.parts.contains(&Part::Value(Placeholder::Query))
     }
 
+    /// Whether it contains the ID of the shard.
+    pub(super) fn has_shard(&self) -> bool {
+        self.parts.contains(&Part::Value(Placeholder::Shard))
+    }
+
+    /// Whether it contains the start or the end of the shard's range.
+    pub(super) fn has_range(&self) -> bool {
+        let is_bound =
+            |part: &Part| matches!(part, Part::Value(Placeholder::From | Placeholder::To));
+        self.parts.iter().any(is_bound)
+    }
+
     /// Returns a path. The values are escaped as `%XX`, except the query string, which is escaped already.
     pub(crate) fn path(&self, values: &Values<'_>) -> String {
-        self.text(values, |placeholder, text| match placeholder {
+        let mut path = self.text(values, |placeholder, text| match placeholder {
             Placeholder::Query => text.to_owned(),
             _ => utf8_percent_encode(text, ESCAPED).to_string(),
-        })
+        });
+        // Adding `?${query}` or `&${query}` to a path must not change the requests that have no query string.
+        if values.query.is_empty() && self.appends_query() {
+            path.pop();
+        }
+        path
+    }
+
+    /// Whether it ends with `?${query}` or `&${query}`.
+    fn appends_query(&self) -> bool {
+        matches!(
+            &self.parts[..],
+            [.., Part::Text(before), Part::Value(Placeholder::Query), Part::Text(after)]
+                if before.ends_with(['?', '&']) && after.is_empty()
+        )
     }
 
     /// Returns the value of a header. Control characters become spaces.
@@ -184,6 +210,26 @@ mod tests {
         assert_eq!(Template::parse("${to}").unwrap().header(&values), "m  x: y");
         for bad in ["$", "${", "${shard", "${colour}", "$x"] {
             assert!(Template::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    /// An empty query string leaves no separator at the end of a path.
+    #[test]
+    fn an_empty_query_adds_nothing() {
+        let values = Values {
+            shard: "s",
+            from: "",
+            to: "",
+            body: &Bytes::new(),
+            query: "",
+        };
+        for (template, path) in [
+            ("/n?${query}", "/n"),
+            ("/n?a=1&${query}", "/n?a=1"),
+            ("/n?a=${query}", "/n?a="),
+            ("/n?", "/n?"),
+        ] {
+            assert_eq!(Template::parse(template).unwrap().path(&values), path);
         }
     }
 }

@@ -114,16 +114,16 @@ impl Gate {
         deadline: Instant,
     ) -> Result<Reply, Error> {
         let start = monotonic();
-        let repeatable = call.method.is_idempotent();
+        let only_reads = call.method.is_safe();
         let call = call.within(deadline.saturating_duration_since(Instant::now()));
         let host = if grpc { &self.grpc } else { &self.host };
         match tokio::time::timeout_at(deadline, host.call(&call)).await {
             Err(_) => {
                 permit.overloaded();
                 let timeout = CallError::new(Reason::Timeout, "the leaf did not respond in time");
-                Err(failed(&timeout, repeatable))
+                Err(failed(&timeout, only_reads))
             }
-            Ok(Err(error)) => Err(failed(&error, repeatable)),
+            Ok(Err(error)) => Err(failed(&error, only_reads)),
             Ok(Ok(reply)) => {
                 let rejected = Reason::of_status(reply.status.as_u16()) == Reason::Pushback
                     || (grpc && is_grpc_pushback(&reply));
@@ -153,8 +153,8 @@ fn rejected(rejection: GateRejection) -> Error {
     }
 }
 
-/// Returns the error of a forwarded call. `repeatable` is whether the leaf may execute it twice.
-fn failed(error: &CallError, repeatable: bool) -> Error {
+/// Returns the error of a forwarded call. Unless it `only_reads`, a leaf that has received it may have executed it.
+fn failed(error: &CallError, only_reads: bool) -> Error {
     let code = match error.reason {
         Reason::TooLarge => Code::TooLarge,
         Reason::ProcessBytes => Code::OverQuota,
@@ -162,7 +162,7 @@ fn failed(error: &CallError, repeatable: bool) -> Error {
         _ => Code::InsufficientShards,
     };
     let failed = Error::new(code, format!("the leaf failed: {error}"));
-    if repeatable || error.reason == Reason::Connect {
+    if only_reads || error.reason == Reason::Connect {
         failed
     } else {
         failed.outcome(Kind::Unknown)

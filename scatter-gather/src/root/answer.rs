@@ -1,25 +1,23 @@
 //! The answer of a request, and the report of how it was made.
 
 use super::fanout::{Fanout, ReplicaMap};
+use crate::Warning;
 use crate::gather::{
-    AttemptId, CallKind, Counts, Covered, Failure, GatherReport, MapId, Reason, Replica,
-    ShardIndex, ShardOutcome,
+    AttemptId, CallKind, Counts, Covered, GatherReport, MapId, Reason, Replica, ShardIndex,
+    ShardOutcome,
 };
 use crate::merge::{MergeSpec, Merged, is_json, may_be_json};
+use crate::warning::{SAME_CODE_MAX, Warnings};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorate_core::error::{Code, Error};
+use quorate_core::error::Error;
 use quorate_core::types::MonoInstant;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The number of shards that an error names.
-const NAMED_MAX: usize = 5;
 
 /// The merged answers of the shards, with a report of what is missing.
 #[derive(Clone, Debug)]
@@ -35,6 +33,7 @@ pub struct Answer {
     /// The time for which the request waited for its shards. It excludes the final step of the merger.
     pub elapsed: Duration,
     pub(super) record: RequestRecord,
+    pub(super) warnings: Warnings,
     /// Whether a parent in a tree receives the answer.
     pub(super) nested: bool,
     /// See [`Envelope::kept`].
@@ -46,7 +45,7 @@ pub struct Answer {
 pub(super) struct RequestRecord {
     pub(super) fanout: Arc<Fanout>,
     pub(super) replicas: Arc<ReplicaMap>,
-    /// The positions in the map of the shards that this request calls.
+    /// The positions in the map of the shards that this request calls, in ascending order.
     pub(super) shards: Vec<usize>,
     pub(super) started: MonoInstant,
     /// The calls, indexed by attempt.
@@ -152,6 +151,9 @@ pub struct Envelope {
     pub content_type: Option<String>,
     /// Whether every planned shard was merged whole.
     pub complete: bool,
+    /// Reasons why the result may not be what the caller expects. They do not make it incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     /// The reports of the shards.
     pub shards: Vec<ShardEntry>,
     /// The map of the shards.
@@ -192,6 +194,12 @@ impl Answer {
         })
     }
 
+    /// Returns the reasons why the result may not be what the caller expects, such as parameters that no leaf has received.
+    /// They do not make the answer incomplete.
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
     /// Returns the reports of the shards.
     pub fn shards(&self) -> Vec<ShardEntry> {
         self.record.shards(&self.report)
@@ -215,15 +223,7 @@ impl Answer {
 
     /// Returns how the answer was made.
     pub fn explanation(&self) -> Explanation {
-        let calls = &self.report.calls;
-        Explanation {
-            hedges: calls.hedges,
-            retries: calls.retries,
-            denied: calls.denied,
-            late_together: calls.late_together,
-            pushback: calls.pushback,
-            attempts: self.record.attempts(),
-        }
+        self.record.explanation(&self.report)
     }
 
     /// Returns the header `Quorate-Shards`: `planned=3;merged=2;…`.
@@ -262,6 +262,7 @@ impl Answer {
             result_base64: has_base64.then(|| STANDARD.encode(body)),
             result: json,
             complete: self.complete,
+            warnings: self.warnings.to_vec(),
             shards: self.shards(),
             map: self.report.map.clone(),
             leaves: self.report.leaves,
@@ -291,7 +292,7 @@ impl RequestRecord {
         Some(Arc::clone(target.name()))
     }
 
-    fn shards(&self, report: &GatherReport) -> Vec<ShardEntry> {
+    pub(super) fn shards(&self, report: &GatherReport) -> Vec<ShardEntry> {
         let mut details: Vec<Option<&String>> = vec![None; self.shards.len()];
         for (attempt, detail) in &self.details {
             details[self.calls[attempt.index()].shard.index()] = Some(detail);
@@ -319,6 +320,18 @@ impl RequestRecord {
             .collect()
     }
 
+    pub(super) fn explanation(&self, report: &GatherReport) -> Explanation {
+        let calls = &report.calls;
+        Explanation {
+            hedges: calls.hedges,
+            retries: calls.retries,
+            denied: calls.denied,
+            late_together: calls.late_together,
+            pushback: calls.pushback,
+            attempts: self.attempts(),
+        }
+    }
+
     fn attempts(&self) -> Vec<AttemptEntry> {
         let entries = self.calls.iter().map(|call| AttemptEntry {
             index: call.shard.index(),
@@ -336,64 +349,17 @@ impl RequestRecord {
         entries
     }
 
-    /// Returns the error of a request without an answer. It names the first shards that failed.
-    pub(super) fn error(&self, failure: Failure, report: &GatherReport) -> Error {
-        let counts = &report.counts;
-        let mut detail = format!("{} of {} shards answered", counts.merged, counts.planned);
-        let shards = self.shards(report);
-        let failed = shards
-            .iter()
-            .filter(|shard| matches!(&*shard.outcome, "failed" | "timed_out"));
-        for (n, shard) in failed.clone().enumerate().take(NAMED_MAX) {
-            let _ = write!(
-                detail,
-                "{} shard {}: {} after {} attempt{}",
-                if n == 0 { ";" } else { "," },
-                shard.shard,
-                shard.reason.as_deref().unwrap_or("?"),
-                shard.attempts,
-                if shard.attempts == 1 { "" } else { "s" }
-            );
-            if let Some(why) = &shard.detail {
-                let _ = write!(detail, " ({})", why.chars().take(200).collect::<String>());
-            }
-        }
-        let more = failed.count().saturating_sub(NAMED_MAX);
-        if more > 0 {
-            let _ = write!(detail, ", and {more} more");
-        }
-        let failed_by = |reason| {
-            report
-                .shards
-                .iter()
-                .any(|shard| shard.reason == Some(reason))
+    /// Returns the warnings about URLs whose answers were merged for several shards.
+    pub(super) fn duplicates(&self, report: &GatherReport) -> impl Iterator<Item = Warning> {
+        let is_merged = move |position: &&usize| {
+            let index = self.shards.binary_search(position);
+            index.is_ok_and(|index| report.shards[index].outcome == ShardOutcome::Merged)
         };
-        let (code, detail) = match failure {
-            Failure::InsufficientShards if failed_by(Reason::RequestBytes) => (
-                Code::TooLarge,
-                format!(
-                    "{detail}. Let the leaves send less, lower limits.calls so that fewer answers arrive at the same \
-                     time, or raise limits.request_bytes"
-                ),
-            ),
-            Failure::InsufficientShards if failed_by(Reason::ProcessBytes) => (
-                Code::OverQuota,
-                format!("{detail}. Try again later, or use another root"),
-            ),
-            Failure::InsufficientShards => (
-                Code::InsufficientShards,
-                format!(
-                    "too few for the policy: {detail}. The targets of the fan-out show the health of the replicas"
-                ),
-            ),
-            Failure::DeadlineExceeded => (
-                Code::DeadlineExceeded,
-                format!(
-                    "too few shards in time: {detail}. Raise timeout_ms, or let the policy accept fewer"
-                ),
-            ),
-        };
-        Error::new(code, detail)
+        let duplicates = self.fanout.duplicates().iter();
+        duplicates
+            .filter(move |duplicate| duplicate.shards.iter().filter(is_merged).nth(1).is_some())
+            .take(SAME_CODE_MAX)
+            .map(|duplicate| duplicate.warning(self.fanout.spec()))
     }
 }
 

@@ -3,8 +3,10 @@
 use super::activity::{Activity, ActivityView};
 use super::metrics::FanoutMetrics;
 use super::template::RequestTemplate;
+use super::warning_log::{self, WarningLog};
 use super::{Origin, Root, next_version};
-use crate::definition::{Discovery, FanoutSpec, Keys, LeafKind, ReplicaSource};
+use crate::Warning;
+use crate::definition::{Discovery, Duplicate, FanoutSpec, Keys, LeafKind, ReplicaSource};
 use crate::forward;
 use crate::gather::{Budget, Budgets, MapId, ShardPlan, Share};
 use crate::merge::{MergeSpec, Merger};
@@ -13,6 +15,7 @@ use crate::pool::{
     Admission, Hosts, LeafUrl, MergeClient, Protocol, Replicas, Resolve, ShardInfo, Target,
     TargetView,
 };
+use crate::warning::Warnings;
 use http::header::HeaderValue;
 use quorate_core::error::{Code, Error};
 use quorate_core::token::BearerToken;
@@ -41,6 +44,11 @@ pub struct Fanout {
     origin: Origin,
     map: MapId,
     keys: Keys,
+    /// The warnings about the definition.
+    warnings: Warnings,
+    duplicates: Vec<Duplicate>,
+    /// Limits the rate at which the warnings of requests are logged.
+    pub(super) warning_log: WarningLog,
     shards: Vec<Shard>,
     replicas: RwLock<Arc<ReplicaMap>>,
     /// Set when names have been resolved once.
@@ -143,11 +151,6 @@ impl Fanout {
         merger: Option<Arc<dyn Merger>>,
     ) -> Result<Arc<Self>, Error> {
         let version = next_version(before, &spec)?;
-        if spec.page.is_none() && !spec.routes.is_empty() && spec.merge.paged().next().is_some() {
-            tracing::warn!(fanout = %name,
-                "top_k returns one fixed page, which is wrong for a client that sends a limit, an offset or an order; \
-                 name these parameters in page");
-        }
         let hosts = &root.hosts;
         let hop_id = forward::hop_id();
         let merger = match merger {
@@ -185,7 +188,11 @@ impl Fanout {
             shards.push(shard);
         }
         let (hedges, retries) = budgets(&spec, before);
+        let duplicates = spec.duplicates();
         let fanout = Arc::new(Self {
+            warnings: spec.warnings(&duplicates),
+            duplicates,
+            warning_log: WarningLog::default(),
             keys: Keys::new(&spec.shards),
             metrics: FanoutMetrics::new(name.as_str()),
             activity: Activity::default(),
@@ -230,6 +237,23 @@ impl Fanout {
     /// Returns the definition.
     pub fn spec(&self) -> &FanoutSpec {
         &self.spec
+    }
+
+    /// Returns the warnings about the definition.
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
+    /// Logs them. It is called once, when the definition has been accepted.
+    pub(super) fn log_warnings(&self) {
+        for warning in self.warnings() {
+            warning_log::log(&self.name, warning);
+        }
+    }
+
+    /// Returns the URLs to which several shards send the same request.
+    pub(super) fn duplicates(&self) -> &[Duplicate] {
+        &self.duplicates
     }
 
     /// Returns the version of the map.

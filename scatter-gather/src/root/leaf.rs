@@ -31,7 +31,7 @@ pub(super) struct Outgoing<'a> {
     /// The query string and the body of the request, with the page that the leaves get.
     query: &'a str,
     content: &'a Bytes,
-    method: Method,
+    pub(super) method: Method,
     pub(super) headers: HeaderMap,
     /// The body that is sent. It is empty for methods without a body, such as `GET`.
     body: Bytes,
@@ -56,9 +56,7 @@ impl<'a> Outgoing<'a> {
             None => (&request.query, &request.body),
         };
         let spec = fanout.spec();
-        let method = spec.request.method.as_deref();
-        let method = method.and_then(forward::named_method);
-        let method = method.unwrap_or_else(|| request.method.clone());
+        let method = spec.request.leaf_method(&request.method);
         let has_content = forward::has_content(&method);
         let drops_body = !has_content && !request.body.is_empty() && spec.request.body.is_none();
         let mut headers = headers(fanout, request, drops_body);

@@ -6,7 +6,9 @@
 
 mod activity;
 mod answer;
+mod failure;
 mod fanout;
+mod ignored;
 mod leaf;
 mod metrics;
 mod rejection;
@@ -15,9 +17,13 @@ mod request;
 mod run;
 mod spans;
 mod template;
+mod time_limit;
+mod warning_log;
 
 pub use activity::{ActivityView, IncompleteRequest};
 pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};
+#[cfg(feature = "server")]
+pub(crate) use failure::FailedRequest;
 pub use fanout::{Fanout, ShardView, TargetsView};
 pub use leaf::ENVELOPE;
 #[cfg(feature = "server")]
@@ -140,6 +146,7 @@ impl Root {
         let before = before.map(Arc::as_ref);
         let fanout = Fanout::start(name.clone(), spec, origin, self, before, merger)?;
         all.insert(name.clone(), Arc::clone(&fanout));
+        fanout.log_warnings();
         Ok(fanout)
     }
 
@@ -170,6 +177,11 @@ impl Root {
             let fanout =
                 Fanout::start(name.clone(), spec.clone(), Origin::File, self, before, None);
             next.insert(name.clone(), fanout.map_err(|error| named(name, error))?);
+        }
+        for (name, fanout) in &next {
+            if !all.get(name).is_some_and(|old| Arc::ptr_eq(old, fanout)) {
+                fanout.log_warnings();
+            }
         }
         *all = next;
         Ok(())

@@ -4,6 +4,7 @@
 //! `Quorate-Complete: false`. An inner node sends an [`Envelope`], which lists the leaves below it.
 
 use super::answer::Envelope;
+use super::failure::FIRST_DETAIL_CHARS_MAX;
 use super::fanout::Fanout;
 use super::rejection::REJECTED;
 use crate::definition::LeafKind;
@@ -59,9 +60,6 @@ pub(super) fn read(
 
 /// Describes a response whose status is not a success.
 fn describe_status(leaves: LeafKind, reply: &Reply) -> String {
-    /// The number of characters of a node's error that a report includes.
-    const TEXT_MAX: usize = 200;
-
     #[derive(serde::Deserialize)]
     struct Problem {
         detail: String,
@@ -77,7 +75,11 @@ fn describe_status(leaves: LeafKind, reply: &Reply) -> String {
             return format!("the leaves of the node returned {status}");
         }
         if let Ok(problem) = serde_json::from_slice::<Problem>(&reply.body) {
-            let detail: String = problem.detail.chars().take(TEXT_MAX).collect();
+            let detail: String = problem
+                .detail
+                .chars()
+                .take(FIRST_DETAIL_CHARS_MAX)
+                .collect();
             return format!("the node returned {status}: {detail}");
         }
     }

@@ -2,12 +2,12 @@
 
 use super::fanout::Fanout;
 use super::leaf::PAGED;
-use crate::definition::{Paged, TIMEOUT_MS_MAX};
+use crate::definition::{KeyError, Paged, TIMEOUT_MS_MAX};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
-use quorate_core::error::{Code, Error};
+use quorate_core::error::Error;
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub struct ScatterRequest {
     pub keys: Vec<String>,
     /// If set, only the shards with keys in this range are called.
     pub range: Option<(String, String)>,
+    /// If set, only the shards with these IDs are called. It excludes `keys` and `range`.
+    pub shards: Vec<String>,
     /// A shorter timeout than that of the fan-out.
     pub timeout: Option<Duration>,
     /// Whether the roots above this one in a tree allow it to hedge.
@@ -62,6 +64,7 @@ impl ScatterRequest {
             body,
             keys: Vec::new(),
             range: None,
+            shards: Vec::new(),
             timeout: None,
             may_hedge: true,
             nested: false,
@@ -85,8 +88,8 @@ impl ScatterRequest {
         self
     }
 
-    /// Adds the headers of an incoming request, and applies those that control a root, such as `Quorate-Deadline-Ms` and
-    /// `Quorate-Key`. Headers that the request already has keep their values.
+    /// Adds the headers of an incoming request, and applies those that control a root, such as `Quorate-Deadline-Ms`,
+    /// `Quorate-Key` and `Quorate-Shard`. Headers that the request already has keep their values.
     ///
     /// # Errors
     /// `invalid_argument` if one of these control headers is malformed.
@@ -103,11 +106,14 @@ impl ScatterRequest {
         }
         self.nested = text(&headers, "quorate-nested")?.is_some_and(|value| value == "1");
         let mut keys = Vec::new();
-        for value in headers.get_all("quorate-key") {
-            let key = value.to_str().map_err(|_| {
-                Error::invalid("quorate-key: send visible ASCII characters, others as %XX")
-            })?;
-            keys.push(unescape(key)?);
+        for key in texts(&headers, "quorate-key") {
+            keys.push(unescape(key?)?);
+        }
+        for ids in texts(&headers, "quorate-shard") {
+            // An ID contains no comma, and some clients join repeated headers with one.
+            for id in ids?.split(',') {
+                self.shards.push(unescape(id.trim())?);
+            }
         }
         let range = match text(&headers, "quorate-range")? {
             None => None,
@@ -171,38 +177,33 @@ impl ScatterRequest {
     }
 
     /// Returns the positions of the called shards, in the order of the map.
-    pub(super) fn shards(&self, fanout: &Fanout) -> Result<Vec<usize>, Error> {
-        let refused = |error: crate::definition::KeyError| Error::invalid(error.to_string());
+    pub(super) fn positions(&self, fanout: &Fanout) -> Result<Vec<usize>, Error> {
+        let refused = |error: KeyError| Error::invalid(error.to_string());
+        if !self.shards.is_empty() && (self.range.is_some() || !self.keys.is_empty()) {
+            return Err(Error::invalid(
+                "quorate-shard: select shards either by their IDs, or by keys or a range",
+            ));
+        }
         if let Some((from, to)) = &self.range {
             match fanout.keys().shards(from, to) {
                 // An inner node without ranges calls all of its shards, because its parent has selected it for this range.
-                Err(crate::definition::KeyError::NoRanges) if self.nested => {}
+                Err(KeyError::NoRanges) if self.nested => {}
                 found => return found.map_err(refused),
             }
         }
-        if self.keys.is_empty() {
+        if self.keys.is_empty() && self.shards.is_empty() {
             return Ok((0..fanout.spec().shards.len()).collect());
         }
-        let mut shards = Vec::with_capacity(self.keys.len());
+        let mut shards = Vec::with_capacity(self.keys.len() + self.shards.len());
+        for id in &self.shards {
+            shards.push(fanout.keys().shard_with_id(id).map_err(refused)?);
+        }
         for key in &self.keys {
             shards.push(fanout.keys().shard(key).map_err(refused)?);
         }
         shards.sort_unstable();
         shards.dedup();
         Ok(shards)
-    }
-
-    /// Returns the timeout of the request, which is the shorter of the client's timeout and the definition's.
-    pub(super) fn effective_timeout(&self, fanout: &Fanout) -> Result<Duration, Error> {
-        let most = Duration::from_millis(fanout.spec().timeout_ms);
-        let effective = self.timeout.map_or(most, |timeout| timeout.min(most));
-        if effective < Duration::from_millis(1) {
-            return Err(Error::new(
-                Code::DeadlineExceeded,
-                "no time was left when the request arrived; no shard was called",
-            ));
-        }
-        Ok(effective)
     }
 }
 
@@ -220,6 +221,20 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
             "quorate-deadline-ms: send a whole number up to {TIMEOUT_MS_MAX}"
         ))),
     }
+}
+
+/// Returns the values of a header that can be repeated.
+fn texts<'h>(
+    headers: &'h HeaderMap,
+    name: &'static str,
+) -> impl Iterator<Item = Result<&'h str, Error>> {
+    headers.get_all(name).into_iter().map(move |value| {
+        value.to_str().map_err(|_| {
+            Error::invalid(format!(
+                "{name}: send visible ASCII characters, others as %XX"
+            ))
+        })
+    })
 }
 
 fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Error> {
@@ -248,6 +263,6 @@ fn unescape(text: &str) -> Result<String, Error> {
         .filter(|_| text.split('%').skip(1).all(escaped))
         .map(Cow::into_owned)
         .ok_or_else(|| {
-            Error::invalid("quorate-key, quorate-range: write other characters as %XX, in UTF-8")
+            Error::invalid("quorate-key, quorate-range, quorate-shard: write other characters as %XX, in UTF-8")
         })
 }

@@ -2,22 +2,27 @@
 
 use super::Root;
 use super::answer::{Answer, CallRecord, RequestRecord};
+use super::failure::{FailedRequest, merge_error, too_few_shards};
 use super::fanout::{Fanout, ReplicaMap};
+use super::ignored;
 use super::leaf::Outgoing;
 use super::rejection::Rejection;
 use super::reply;
 use super::request::ScatterRequest;
 use super::spans::Spans;
+use super::time_limit::{TimeLimit, has_run_out};
+use crate::Warning;
 use crate::clock::monotonic;
-use crate::definition::Paged;
+use crate::definition::{LeafKind, Paged};
 use crate::drive::{CallHandler, drive};
 use crate::forward;
 use crate::gather::{
-    AttemptId, CallKind, GatherHandler, Input, LeafCall, Plan, Reason, Replica, ReplicaChoice,
-    ReplicaSet, ShardIndex, ShardReport, Verdict,
+    AttemptId, CallKind, GatherHandler, GatherReport, Input, LeafCall, Outcome, Plan, Reason,
+    Replica, ReplicaChoice, ReplicaSet, ShardIndex, ShardReport, Verdict,
 };
 use crate::merge::{MergeAccumulator, MergeRequest, Page, ShardAnswer};
 use crate::pool::{CallError, Reply, Target, Tie};
+use crate::warning::Warnings;
 use http::HeaderValue;
 use quorate_core::error::{Error, Kind};
 use quorate_core::types::MonoInstant;
@@ -41,27 +46,38 @@ impl Root {
         fanout: &Arc<Fanout>,
         request: ScatterRequest,
     ) -> Result<Answer, Error> {
-        self.ask_or_reject(fanout, &request, None).await
+        let result = self.ask_in_detail(fanout, &request, false).await;
+        result.map_err(|failed| failed.error)
     }
 
-    /// Answers a request like [`Self::ask`]. If `rejection` is given and all shards reject the request with the same status, it
-    /// receives the response of the first shard, and the error is `invalid_argument`.
-    pub(crate) async fn ask_or_reject(
+    /// Answers a request like [`Self::ask`], and describes a failure in detail. With `accepts_rejection`, a request that all
+    /// shards reject with the same status fails with `invalid_argument` and the response of the first shard.
+    pub(crate) async fn ask_in_detail(
         &self,
         fanout: &Arc<Fanout>,
         request: &ScatterRequest,
-        rejection: Option<&mut Option<Box<Reply>>>,
-    ) -> Result<Answer, Error> {
+        accepts_rejection: bool,
+    ) -> Result<Answer, Box<FailedRequest>> {
         let started = monotonic();
-        let via = forward::next_via(&request.headers, &fanout.hop_id)?;
+        let mut warnings = ignored::warnings(fanout, request);
+        let log =
+            |warnings: &[Warning]| fanout.warning_log.record(fanout.name(), warnings, started);
+        let refused = |error| {
+            log(&warnings);
+            FailedRequest::refused(error, warnings.clone())
+        };
+        let via = forward::next_via(&request.headers, &fanout.hop_id).map_err(refused)?;
         if request.body.len() as u64 > fanout.spec().limits.body_bytes {
-            return Err(fanout.body_too_large());
+            return Err(refused(fanout.body_too_large()));
         }
-        let paged = request.paged(fanout)?;
-        let shards = request.shards(fanout)?;
-        let timeout = request.effective_timeout(fanout)?;
+        let paged = request.paged(fanout).map_err(refused)?;
+        let shards = request.positions(fanout).map_err(refused)?;
+        let limit = TimeLimit::new(fanout, request).map_err(refused)?;
         let calls = usize::try_from(fanout.spec().limits.calls).unwrap_or(usize::MAX);
-        let permit = self.admission().enter(shards.len().min(calls))?;
+        let permit = self.admission().enter(shards.len().min(calls));
+        let permit = permit.map_err(refused)?;
+
+        let timeout = limit.duration();
         if fanout.is_unresolved() {
             // The request waits up to half its timeout for DNS, and then continues without the unresolved replicas.
             let _ = tokio::time::timeout(timeout / 2, fanout.resolved()).await;
@@ -78,43 +94,57 @@ impl Root {
             &replicas,
             started,
         );
-        if rejection.is_some() {
+        if accepts_rejection {
             plan.awaits_rejection = true;
             run.rejection = Rejection::Possible(None);
         }
         run.notices = (plan.tied && idempotent).then(mpsc::unbounded_channel);
         let outcome = drive(plan, fanout.budgets(), &mut run, Run::send).await;
         drop(permit);
-        run.spans.end_calls(&run.record, &outcome.verdict);
-        let rejected = run.rejection.finish(&outcome.report);
-        fanout.metrics().count(&outcome, rejected.is_some());
-        let shard_id = |at: usize| &**fanout.shard_id(run.record.shards[at]);
-        fanout
-            .activity
-            .count(&outcome, rejected.is_some(), shard_id);
-        if let (Some(rejection), Some(reply)) = (rejection, rejected) {
-            *rejection = Some(reply);
-            return Err(Error::invalid("all shards have rejected the request"));
-        }
+
+        let rejection = run.end(&outcome);
+        warnings.extend(run.warnings(&outcome, limit));
+        // Inner nodes have logged their own warnings.
+        log(&warnings);
+        warnings.extend(run.node_warnings.iter().cloned());
+
         let report = outcome.report;
+        let may_have_effects = run.may_have_effects(&report, idempotent);
         let merged = match outcome.verdict {
-            Verdict::Failed(failure) => Err(run.record.error(failure, &report)),
+            _ if rejection.is_some() => Err(Error::invalid("all shards have rejected the request")),
+            Verdict::Failed(failure) => Err(too_few_shards(
+                failure,
+                &run.record,
+                &report,
+                limit,
+                &run.node_warnings,
+            )),
             // An inner node returns the intermediate state of its merger, which its parent continues to merge. Here, `partial`
             // does not mean that shards are missing.
             _ if request.nested => run.merger.partial().map_err(Error::from),
             _ => {
                 let within = deadline.saturating_duration_since(monotonic());
-                run.merger.finish(within).await.map_err(Error::from)
+                let merged = run.merger.finish(within).await;
+                merged.map_err(|failure| merge_error(failure, limit))
             }
         };
-        let merged = merged.inspect_err(|error| run.spans.fail(error));
-        // If the request is not idempotent and a leaf may have received it, a retry could execute it twice. Any error is then
-        // classified as an unknown outcome, so that the client does not consider it safe to retry.
-        let is_outcome_unknown = !idempotent && report.shards.iter().any(ShardReport::reached);
-        let merged = merged.map_err(|error| match is_outcome_unknown {
-            true => error.outcome(Kind::Unknown),
-            false => error,
-        })?;
+        let merged = match merged {
+            Ok(merged) => merged,
+            Err(mut error) => {
+                if rejection.is_none() {
+                    run.spans.fail(&error);
+                }
+                if may_have_effects {
+                    error = error.outcome(Kind::Unknown);
+                }
+                return Err(Box::new(FailedRequest {
+                    error,
+                    warnings,
+                    rejection,
+                    calls: Some((run.record, report)),
+                }));
+            }
+        };
         let complete = outcome.verdict == Verdict::Complete;
         let page = paged.as_ref().map(|paged| &paged.page);
         Ok(Answer {
@@ -128,6 +158,7 @@ impl Root {
             report,
             elapsed: outcome.elapsed,
             record: run.record,
+            warnings,
             nested: request.nested,
             kept: match request.nested {
                 true => fanout.spec().merge.kept(page),
@@ -177,6 +208,8 @@ struct Run<'a> {
     /// The number of elements that inner nodes must keep for the page.
     kept_min: Option<usize>,
     rejection: Rejection,
+    /// The warnings in the responses of the shards, which inner nodes send.
+    node_warnings: Warnings,
     /// The notices of gates, if calls are tied. Each call has at most two.
     notices: Option<(mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<Input>)>,
     record: RequestRecord,
@@ -214,6 +247,7 @@ impl<'a> Run<'a> {
             answer: None,
             kept_min: cut_by_top_k.map(Page::end),
             rejection: Rejection::RuledOut,
+            node_warnings: Warnings::default(),
             notices: None,
             record: RequestRecord {
                 fanout: Arc::clone(fanout),
@@ -257,6 +291,45 @@ impl<'a> Run<'a> {
                 Err(error) => Err(error.clone()),
             }
         }
+    }
+
+    /// Records the end of the calls in spans and metrics. Returns the response with which all shards have rejected the request.
+    fn end(&mut self, outcome: &Outcome) -> Option<Box<Reply>> {
+        self.spans.end_calls(&self.record, &outcome.verdict);
+        let rejection = std::mem::replace(&mut self.rejection, Rejection::RuledOut);
+        let rejection = rejection.finish(&outcome.report);
+        let is_rejected = rejection.is_some();
+        let fanout = &self.record.fanout;
+        fanout.metrics().count(outcome, is_rejected);
+        let shard_id = |at: usize| &**fanout.shard_id(self.record.shards[at]);
+        fanout.activity.count(outcome, is_rejected, shard_id);
+        rejection
+    }
+
+    /// Returns the warnings that follow from the outcomes and the answers of the shards.
+    fn warnings(&self, outcome: &Outcome, limit: TimeLimit<'_>) -> Vec<Warning> {
+        let report = &outcome.report;
+        let has_answer = !matches!(outcome.verdict, Verdict::Failed(_));
+        let mut warnings = Vec::new();
+        // An error names the limit itself, but a parent may not quote it.
+        if (has_answer || limit.has_parent()) && has_run_out(report, &self.node_warnings) {
+            warnings.extend(limit.capped());
+        }
+        if has_answer {
+            warnings.extend(self.record.duplicates(report));
+            warnings.extend(self.merger.warnings());
+        }
+        warnings
+    }
+
+    /// Whether a leaf may have changed something, so that an error must not say that the request was not executed.
+    ///
+    /// `idempotent` permits a repetition, but does not make that statement true. A root cannot know the method that an inner node
+    /// sends to its leaves.
+    fn may_have_effects(&self, report: &GatherReport, idempotent: bool) -> bool {
+        let has_nodes = self.record.fanout.spec().leaves == LeafKind::Nodes;
+        let only_reads = idempotent && self.outgoing.method.is_safe() && !has_nodes;
+        !only_reads && report.shards.iter().any(ShardReport::reached)
     }
 
     fn target(&self, shard: ShardIndex, replica: Replica) -> &'a Target {
@@ -319,6 +392,10 @@ impl CallHandler for Run<'_> {
         call.took = Some(now.saturating_duration_since(call.sent));
         call.outcome = "answered";
         let (shard, replica) = (call.shard, call.replica);
+        if let Ok(reply) = &reply {
+            self.node_warnings
+                .extend(Warning::from_headers(&reply.headers));
+        }
         let (fanout, position) = (&self.record.fanout, self.record.map_position(shard));
         let (error, reply) = match reply {
             Ok(reply) => match reply::read(fanout, position, &reply, self.kept_min) {

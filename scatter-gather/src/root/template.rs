@@ -11,6 +11,8 @@ pub(super) struct RequestTemplate {
     headers: Vec<(HeaderName, Template)>,
     /// Headers with credentials that are forwarded.
     pub(super) forward: Vec<HeaderName>,
+    /// Whether the leaves receive the query string.
+    pub(super) passes_query: bool,
 }
 
 impl RequestTemplate {
@@ -21,6 +23,7 @@ impl RequestTemplate {
         let request = &spec.request;
         let headers = request.headers.iter();
         Ok(Self {
+            passes_query: request.passes_query(),
             path: request.path.as_ref().map(template).transpose()?,
             body: request.body.as_ref().map(template).transpose()?,
             headers: headers

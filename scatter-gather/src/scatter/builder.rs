@@ -144,7 +144,7 @@ impl Builder {
         self.edit(|spec| spec.attempt_timeout_ms = Some(ms))
     }
 
-    /// Sets whether calls may be made twice. The default is yes.
+    /// Sets whether calls may be made twice. The default is yes, with a warning if that can repeat a `POST`.
     pub fn idempotent(self, idempotent: bool) -> Self {
         self.edit(|spec| spec.idempotent = Some(idempotent))
     }
@@ -193,7 +193,7 @@ impl Builder {
         self
     }
 
-    /// Returns the fan-out.
+    /// Returns the fan-out, and logs the warnings about its definition.
     ///
     /// # Errors
     /// The definition is invalid. The message names the field.

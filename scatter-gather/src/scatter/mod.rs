@@ -48,7 +48,8 @@ impl Scatter {
     ///
     /// # Errors
     /// `insufficient_shards` or `deadline_exceeded` if the policy is not met, `over_quota` or `too_large` if a limit is
-    /// exceeded, and `invalid_argument` for a malformed request.
+    /// exceeded, and `invalid_argument` for a malformed request. If a leaf may have received the `POST`, the outcome of the
+    /// error is unknown.
     pub async fn query(&self, body: impl Into<Bytes>) -> Result<Answer, Error> {
         self.ask(ScatterRequest::query(body.into())).await
     }
@@ -61,7 +62,7 @@ impl Scatter {
         self.ask(ScatterRequest::json(value)?).await
     }
 
-    /// Sends a request, which can contain keys, headers and a timeout. Dropping the future cancels all calls.
+    /// Sends a request, which can contain keys, IDs of shards, headers and a timeout. Dropping the future cancels all calls.
     ///
     /// # Errors
     /// See [`Scatter::query`].

@@ -1,6 +1,7 @@
 //! Containers over real sockets: roots, trees, gates and leaves.
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "tests")]
 
+mod failures;
 mod faults;
 mod forwarding;
 mod gate;
@@ -19,3 +20,4 @@ mod secured;
 mod support;
 mod tied;
 mod trees;
+mod warnings;

@@ -14,6 +14,16 @@ pub fn over(leaves: &[&Leaf], merge: &Value) -> Value {
     value!({"shards": shards, "merge": merge, "timeout_ms": 20_000})
 }
 
+/// Returns the definition of a root whose shards are these fan-outs of one node.
+pub fn over_nodes(node: &Container, names: &[&str], merge: &Value) -> Value {
+    let shard = |name: &&str| {
+        let url = node.url(&format!("/v1/fanouts/{name}/query"));
+        value!({"id": name, "replicas": [url]})
+    };
+    let shards: Vec<Value> = names.iter().map(shard).collect();
+    value!({"shards": shards, "leaves": "nodes", "merge": merge, "timeout_ms": 20_000})
+}
+
 /// Proves that the sum of three shards is correct, with its headers and its report.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_complete_answer() {

@@ -117,6 +117,8 @@ impl Container {
 pub struct Response {
     pub status: u16,
     pub headers: BTreeMap<String, String>,
+    /// The values of `Quorate-Warning`, which can be repeated.
+    pub warnings: Vec<String>,
     pub body: Vec<u8>,
 }
 
@@ -127,6 +129,12 @@ impl Response {
 
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
+    }
+
+    /// Returns the codes of the warnings.
+    pub fn codes(&self) -> Vec<&str> {
+        let codes = self.warnings.iter().map(|warning| warning.split_once(": "));
+        codes.map(|parts| parts.unwrap().0).collect()
     }
 
     pub fn header(&self, name: &str) -> &str {
@@ -170,9 +178,12 @@ pub async fn request(
         let (name, value) = line.split_once(": ")?;
         Some((name.to_ascii_lowercase(), value.to_owned()))
     });
+    let headers: Vec<(String, String)> = headers.collect();
+    let warnings = headers.iter().filter(|(name, _)| name == "quorate-warning");
     Response {
         status,
-        headers: headers.collect(),
+        warnings: warnings.map(|(_, value)| value.clone()).collect(),
+        headers: headers.into_iter().collect(),
         body: whole[end + 4..].to_vec(),
     }
 }

@@ -146,7 +146,8 @@ impl Root<'_> {
 
     fn scatter_of_ranges(&self, ranges: &[usize], replicas: &[usize]) -> Result<Scatter> {
         let add = |builder, range: &usize| self.add_shard(builder, *range, replicas);
-        let builder = ranges.iter().fold(self.builder(), add).merge(concat()?);
+        let builder = ranges.iter().fold(self.builder(), add);
+        let builder = builder.idempotent(true).merge(concat()?);
         // The default budgets protect leaves from additional load. Here, only idle leaves execute hedges, and one leaf of two
         // can be slow or dead, so each range may be hedged and retried.
         let burst = ranges.len() as u32 * u32::from(ATTEMPTS_MAX);

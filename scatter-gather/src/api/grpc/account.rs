@@ -1,5 +1,6 @@
 //! Converts the report of an answer to the protobuf message `Account`.
 
+use crate::Warning;
 use crate::gather::{Counts, Covered};
 use crate::root::{Answer, AttemptEntry, ShardEntry};
 use quorate_proto::scatter as pb;
@@ -17,6 +18,7 @@ pub(super) fn account(answer: &Answer, explain: bool) -> pb::Account {
         covered: answer.covered().iter().map(covered).collect(),
         elapsed_ms: answer.elapsed.as_secs_f64() * 1e3,
         explanation: explain.then(|| explanation(answer)),
+        warnings: answer.warnings().iter().map(warning).collect(),
     }
 }
 
@@ -79,6 +81,13 @@ fn attempt(entry: AttemptEntry) -> pb::Attempt {
         took_us: entry.took_us,
         outcome: entry.outcome.to_owned(),
         detail: entry.detail.unwrap_or_default(),
+    }
+}
+
+fn warning(warning: &Warning) -> pb::Warning {
+    pb::Warning {
+        code: warning.code.to_string(),
+        detail: warning.detail.clone(),
     }
 }
 

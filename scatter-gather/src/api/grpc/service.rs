@@ -1,6 +1,7 @@
 //! The methods of the service.
 
 use super::account::account;
+use crate::Warning;
 use crate::pool::parts;
 use crate::root::{Answer, Root, ScatterRequest};
 use futures::stream::{self, BoxStream, StreamExt as _};
@@ -22,10 +23,11 @@ use tonic::{Request, Response, Status};
 pub(super) struct Scatter(pub(super) Arc<Root>);
 
 impl Scatter {
-    async fn ask(&self, request: Request<pb::QueryRequest>) -> Result<(Answer, bool), Error> {
+    async fn ask(&self, request: Request<pb::QueryRequest>) -> Result<(Answer, bool), Status> {
         let timeout = grpc_timeout::of(request.metadata())?;
         let (metadata, extensions, asked) = request.into_parts();
-        let (caller, name) = (caller(&extensions), Name::new(&asked.fanout)?);
+        let caller = caller(&extensions);
+        let name = Name::new(&asked.fanout).map_err(Error::from)?;
         caller.require("query", Role::Producer, (&name).into())?;
         let fanout = self.0.fanout(&name)?;
         let headers = headers(metadata, &asked.content_type)?;
@@ -36,8 +38,23 @@ impl Scatter {
         };
         let range = asked.range.map(|range| (range.from, range.to));
         request.only(asked.keys, range)?;
-        let ask = pin!(self.0.ask(&fanout, request));
-        let answer = caller.audited("query", Role::Producer, &name, ask).await?;
+        request.shards.extend(asked.shards);
+        let mut warnings = HeaderMap::new();
+        let ask = async {
+            let result = self.0.ask_in_detail(&fanout, &request, false).await;
+            result.map_err(|failed| {
+                Warning::write_headers(&failed.warnings, &mut warnings);
+                failed.error
+            })
+        };
+        let result = caller
+            .audited("query", Role::Producer, &name, pin!(ask))
+            .await;
+        let answer = result.map_err(|error| {
+            let mut status = Status::from(error);
+            *status.metadata_mut() = MetadataMap::from_headers(warnings);
+            status
+        })?;
         Ok((answer, asked.explain))
     }
 }

@@ -82,13 +82,8 @@ impl FanoutSpec {
     }
 
     /// Whether the leaves receive the body of a request with this method, or a template in its place.
-    pub(super) fn forwards_body(&self, method: &Method) -> bool {
-        let defined = self
-            .request
-            .method
-            .as_deref()
-            .and_then(forward::named_method);
-        self.request.body.is_some() || forward::has_content(defined.as_ref().unwrap_or(method))
+    fn forwards_body(&self, method: &Method) -> bool {
+        self.request.body.is_some() || forward::has_content(&self.request.leaf_method(method))
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::parameters::{Place, Places, value_of};
 use super::{CountParameter, DerivedMember, PageSpec};
+use crate::definition::FanoutSpec;
 use crate::definition::check::{cut, reject, within};
-use crate::definition::{FanoutSpec, Template};
 use crate::merge::{FIELDS_MAX, KEPT_MAX, MergeSpec, Pointer};
 use http::Method;
 use quorate_core::error::Error;
@@ -190,25 +190,13 @@ fn check_places<'a>(
 /// Rejects a parameter that the templates of `request` would omit or override.
 fn check_forwarded(field: &str, places: Places<'_>, fanout: &FanoutSpec) -> Result<(), Error> {
     let request = &fanout.request;
-    let has = |text: &String, part: fn(&Template) -> bool| {
-        Template::parse(text).is_ok_and(|it| part(&it))
-    };
-    let mut templates = request
-        .path
-        .iter()
-        .chain(&request.body)
-        .chain(request.headers.values());
-    let has_query = request.path.is_none() || templates.any(|text| has(text, Template::has_query));
-    let has_body = fanout.forwards_body(&Method::POST)
-        && request
-            .body
-            .iter()
-            .all(|text| has(text, Template::has_body));
+    let has_query = request.passes_query();
+    let has_body = request.passes_body(&Method::POST);
     let own_query = request.path.as_ref().and_then(|it| it.split_once('?'));
     let own_pairs = || own_query.iter().flat_map(|(_, query)| query.split('&'));
     for place in places.iter() {
         let remedy = match place {
-            Place::Query(_) if !has_query => "end request.path with ?${query}",
+            Place::Query(_) if !has_query => request.query_remedy(),
             Place::Query(name) if own_pairs().any(|pair| value_of(pair, name).is_some()) => {
                 "remove it from request.path, which overrides it"
             }

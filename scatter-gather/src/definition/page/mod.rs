@@ -9,6 +9,7 @@ mod check;
 mod parameters;
 
 pub(crate) use apply::Paged;
+pub(crate) use parameters::parameter_names;
 
 use crate::merge::{Pointer, SortField};
 use quorate_core::error::Error;

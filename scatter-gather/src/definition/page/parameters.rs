@@ -230,6 +230,14 @@ pub(super) fn value_of<'a>(pair: &'a str, name: &str) -> Option<&'a str> {
     (decode(own) == name).then_some(value)
 }
 
+/// Returns the decoded names in a query string.
+pub(crate) fn parameter_names(query: &str) -> impl Iterator<Item = Cow<'_, str>> {
+    let names = query
+        .split('&')
+        .map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
+    names.filter(|name| !name.is_empty()).map(decode)
+}
+
 /// Decodes a name or a value as `application/x-www-form-urlencoded`.
 fn decode(text: &str) -> Cow<'_, str> {
     if text.contains('+') {
