@@ -61,6 +61,11 @@ pub(crate) enum MergeName {
     Json,
     First,
     Majority,
+    Sum,
+    Min,
+    Max,
+    Count,
+    GroupBy,
 }
 
 /// The name of a merger that needs no options, or an object with one member, whose name is the merger and whose value is its

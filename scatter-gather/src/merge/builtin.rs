@@ -16,6 +16,7 @@ use super::no_content::SkipNoContent;
 use super::optional::Optional;
 use super::sum::SumFold;
 use super::top_k::TopK;
+use super::unmerged::Unmerged;
 use super::{MergeAccumulator, MergeRequest, MergeSpec, Merger, Page, Pointer};
 use std::cmp::Ordering;
 
@@ -38,16 +39,25 @@ impl Builtin {
     fn state(&self, merge_bytes: usize, page: Option<&Page>) -> Box<dyn MergeAccumulator> {
         let fold = self.spec.fold(page, merge_bytes);
         let fold = fold.expect("a Builtin is created only from a specification that has a fold");
-        let fold = match self.spec {
+        let dropped = page.map(|page| page.dropped.clone()).unwrap_or_default();
+        let ignored: Vec<Pointer> = self.spec.ignored().chain(&dropped).cloned().collect();
+        let fold = match self.spec.merged_pointers(&*fold, page) {
+            Some(merged) => {
+                let keeps_others = self.spec.keeps_others();
+                Box::new(Unmerged::new(fold, merged, ignored.clone(), keeps_others))
+            }
+            None => fold,
+        };
+        let fold = match self.spec.without_ignore() {
             // These choose a whole answer, which may be one without content.
             MergeSpec::First(_) | MergeSpec::Majority(_) => fold,
             _ => Box::new(SkipNoContent::new(fold)),
         };
-        let dropped = page.map(|page| page.dropped.clone()).unwrap_or_default();
         Box::new(Limited {
             fold,
             merge_bytes,
             dropped,
+            ignored,
         })
     }
 }
@@ -85,8 +95,8 @@ impl MergeSpec {
     /// Returns the initial state of the merger. Returns `None` for a merge container, which keeps its own state.
     pub(super) fn fold(&self, page: Option<&Page>, merge_bytes: usize) -> Option<Box<dyn Fold>> {
         let room = Room::new(merge_bytes);
-        let fold = self.part(self, page, room)?;
-        if matches!(self, Self::Each(parts) if parts.iter().any(Self::is_first)) {
+        let fold = self.without_ignore().part(self, page, room)?;
+        if self.keeps_others() {
             return Some(Box::new(Document::new(fold, Role::Kept, page, room)));
         }
         let mut inputs = self.parts().iter().filter_map(Self::input);
@@ -116,17 +126,68 @@ impl MergeSpec {
             Self::First(_) => Box::new(First::default()),
             Self::Majority(options) => Box::new(Majority::new(options.clone())),
             Self::Each(parts) => {
-                let parts = parts.iter().filter(|part| !part.is_first());
+                let parts = parts
+                    .iter()
+                    .filter(|part| !part.is_first() && !part.is_ignore());
                 let parts: Option<Vec<_>> =
                     parts.map(|part| part.part(whole, page, room)).collect();
                 Box::new(Each { parts: parts? })
             }
+            Self::Ignore(_) => Box::new(Each { parts: Vec::new() }),
             Self::Http(_) | Self::Grpc(_) => return None,
         };
-        Some(match self.input().filter(|input| input.is_optional) {
-            Some(input) => Box::new(Optional::new(fold, input.source, input.result)),
-            None => fold,
-        })
+        let skips_null = matches!(self, Self::Sum(_) | Self::Min(_) | Self::Max(_));
+        Some(
+            match self.input().filter(|input| input.is_optional || skips_null) {
+                Some(input) => Box::new(Optional::new(
+                    fold,
+                    input.source,
+                    input.result,
+                    input.is_optional,
+                )),
+                None => fold,
+            },
+        )
+    }
+
+    /// Whether the result has the members on which the shards agree.
+    fn keeps_others(&self) -> bool {
+        matches!(self, Self::Each(parts) if parts.iter().any(Self::is_first))
+    }
+
+    /// Returns the only merger beside `ignore`, which can thus be one of whole bodies. Otherwise, returns this merger.
+    fn without_ignore(&self) -> &Self {
+        let mut mergers = self.parts().iter().filter(|part| !part.is_ignore());
+        match (mergers.next(), mergers.next()) {
+            (Some(only), None) if self.parts().len() > 1 && !only.is_first() => only,
+            _ => self,
+        }
+    }
+
+    /// Returns the pointers that the mergers read or write. Returns `None` if an answer has no other members that could be lost.
+    fn merged_pointers(&self, fold: &dyn Fold, page: Option<&Page>) -> Option<Vec<Pointer>> {
+        let sources = self.parts().iter().filter_map(|part| match part {
+            Self::Count(options) if options.answers => None,
+            Self::Count(options) => options.of.as_ref().or(Some(&options.pointer)),
+            _ => part.input().map(|input| input.source),
+        });
+        let mut merged: Vec<&Pointer> = sources.collect();
+        if merged.is_empty() && !self.keeps_others() || merged.iter().any(|source| source.is_root())
+        {
+            return None;
+        }
+        let derived = page
+            .iter()
+            .flat_map(|page| page.pages.iter().chain(&page.more));
+        let written = derived
+            .map(|member| &member.pointer)
+            .chain(fold.result_pointers());
+        for pointer in written {
+            if !pointer.is_root() && !merged.contains(&pointer) {
+                merged.push(pointer);
+            }
+        }
+        Some(merged.into_iter().cloned().collect())
     }
 
     /// Returns the member in which a leaf may repeat its limit, unless the definition has another use for it.

@@ -5,7 +5,8 @@
 
 use super::fold::{Fold, Room, Staged};
 use super::frame::{Frame, Role};
-use super::{MergeFailure, Merged, Page, Pointer, RejectedAnswer, ShardAnswer, json};
+use super::response::Response;
+use super::{MergeFailure, Merged, Page, Pointer, RejectedAnswer, json};
 use quorate_core::error::Error;
 
 /// A merger with the frame around its results.
@@ -29,7 +30,7 @@ impl Document {
         }
     }
 
-    fn read(&self, answer: &ShardAnswer) -> Result<Frame, RejectedAnswer> {
+    fn read(&self, answer: &Response<'_>) -> Result<Frame, RejectedAnswer> {
         let keeps_others = self.others == Role::Kept;
         let mut omitted = self.fold.result_pointers();
         omitted.extend(
@@ -116,10 +117,14 @@ impl Fold for Document {
         true
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn parts(&self) -> &[Box<dyn Fold>] {
+        std::slice::from_ref(&self.fold)
+    }
+
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let mut frame = self.read(answer)?;
         if let Some(kept) = &self.frame {
-            frame.agree(kept);
+            frame.agree(kept, &mut |_, _| {});
         }
         let staged = self.fold.stage(answer)?;
         let state = &mut self.frame;
@@ -131,6 +136,11 @@ impl Fold for Document {
 
     fn skip(&mut self, answers: u64) {
         self.fold.skip(answers);
+    }
+
+    fn keeps(&self, pointer: &Pointer) -> bool {
+        let frame = self.frame.as_ref();
+        frame.is_some_and(|frame| frame.has(pointer.tokens()))
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {

@@ -2,13 +2,14 @@
 //! hits of a `top_k` and the facets of a `group_by`. An answer that one merger rejects is ignored by all.
 
 use super::fold::{Fold, Staged};
-use super::{JsonOptions, MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json_merge};
+use super::response::Response;
+use super::{JsonOptions, MergeFailure, Merged, Pointer, RejectedAnswer, json_merge};
 use quorate_core::error::Error;
 
 /// The maximum number of mergers.
 pub(super) const PARTS_MAX: usize = 64;
 
-/// The mergers of `each`, except `first`, for which `Document` keeps the other members.
+/// The mergers of `each`, except `ignore` and `first`, for which `Document` keeps the other members.
 pub(super) struct Each {
     pub(super) parts: Vec<Box<dyn Fold>>,
 }
@@ -41,7 +42,7 @@ impl Fold for Each {
             for pointer in part.result_pointers() {
                 if let Some(other) = pointers.iter().find(|other| other.overlaps(pointer)) {
                     return refuse(format!(
-                        "two results would be at {other} and {pointer}: give each a separate place"
+                        "two results would be at {other} and {pointer}: give each a separate place. count can read an array at \"of\""
                     ));
                 }
                 pointers.push(pointer);
@@ -57,7 +58,11 @@ impl Fold for Each {
             .collect()
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn parts(&self) -> &[Box<dyn Fold>] {
+        &self.parts
+    }
+
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let mut all = Vec::with_capacity(self.parts.len());
         for part in &mut self.parts {
             all.push(part.stage(answer)?);

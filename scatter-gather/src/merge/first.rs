@@ -2,27 +2,55 @@
 //! the result does not depend on the order of arrival. With the policy `{"first":1}`, it returns the fastest answer.
 
 use super::fold::{Fold, Staged};
-use super::{MergeFailure, Merged, RejectedAnswer, ShardAnswer};
+use super::response::Response;
+use super::{MergeFailure, Merged, Pointer, RejectedAnswer, json};
+use crate::Warning;
 
 /// The state of `first`.
 #[derive(Default)]
 pub(super) struct First {
     kept: Option<(u32, Merged)>,
+    /// Whether the answers differ.
+    is_disputed: bool,
+}
+
+/// Whether two bodies have the same bytes, or the same JSON value.
+fn is_equal(kept: &Merged, answer: &Response<'_>) -> bool {
+    if kept.body == answer.body {
+        return true;
+    }
+    let kept = json::value(kept.content_type.as_deref(), &kept.body);
+    let given = json::value(answer.content_type.as_deref(), &answer.body);
+    kept.zip(given)
+        .is_some_and(|(kept, given)| json::is_equal(kept, given))
 }
 
 impl Fold for First {
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
+        let differs = |(_, kept): &(u32, Merged)| !is_equal(kept, answer);
+        let is_disputed = self.is_disputed || self.kept.as_ref().is_some_and(differs);
         if let Some((index, kept)) = &self.kept
             && *index <= answer.index
         {
-            return Ok(Staged::new(kept.body.len(), || {}));
+            let bytes = kept.body.len();
+            return Ok(Staged::new(bytes, move || self.is_disputed = is_disputed));
         }
         let merged = Merged {
             content_type: answer.content_type.clone(),
             body: answer.body.clone(),
         };
-        let keep = || self.kept = Some((answer.index, merged));
-        Ok(Staged::new(answer.body.len(), keep))
+        Ok(Staged::new(answer.body.len(), move || {
+            self.kept = Some((answer.index, merged));
+            self.is_disputed = is_disputed;
+        }))
+    }
+
+    fn warnings(&self, _ignored: &[Pointer]) -> Vec<Warning> {
+        if !self.is_disputed {
+            return Vec::new();
+        }
+        let detail = r#"the answers differ, and "first" returns only one: use a merger that combines them, {"each":["first"]} for their common members, or "policy":{"first":1} if any answer will do"#;
+        vec![Warning::new("dropped_answers", detail)]
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

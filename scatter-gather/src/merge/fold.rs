@@ -3,7 +3,10 @@
 //! [`Fold::stage`] reads an answer without changing the state, and returns a change that cannot fail. A rejected answer
 //! therefore has no effect, and several mergers can accept the same answer together or not at all.
 
+use super::note::Note;
+use super::response::Response;
 use super::{MergeAccumulator, MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, edit};
+use crate::Warning;
 use futures::future::BoxFuture;
 use quorate_core::error::Error;
 use std::time::Duration;
@@ -25,11 +28,29 @@ pub(super) trait Fold: Send + 'static {
         !self.result_pointers().is_empty()
     }
 
+    /// Returns the mergers within this one.
+    fn parts(&self) -> &[Box<dyn Fold>] {
+        &[]
+    }
+
     /// Reads an answer. Only the commit of the result may change the state.
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer>;
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer>;
 
     /// Records this number of answers without content, which [`Fold::stage`] does not get.
     fn skip(&mut self, _answers: u64) {}
+
+    /// Whether the result has the value on which the answers agree at this pointer.
+    fn keeps(&self, _pointer: &Pointer) -> bool {
+        false
+    }
+
+    /// Returns the warnings of this merger without those of its parts. The members at `ignored` may be lost.
+    fn warnings(&self, _ignored: &[Pointer]) -> Vec<Warning> {
+        Vec::new()
+    }
+
+    /// Writes what a parent needs of this merger besides its document, and without its parts.
+    fn note(&self, _note: &mut Note) {}
 
     /// See [`MergeAccumulator::partial`].
     fn partial(&self) -> Result<Merged, MergeFailure> {
@@ -89,11 +110,22 @@ pub(super) struct Limited {
     pub(super) merge_bytes: usize,
     /// The members that the result loses. An inner node keeps them, because its parent may order by them.
     pub(super) dropped: Vec<Pointer>,
+    /// The members whose loss causes no warning.
+    pub(super) ignored: Vec<Pointer>,
+}
+
+/// Calls `visit` for the parts of a merger, and then for the merger.
+fn walk(fold: &dyn Fold, visit: &mut impl FnMut(&dyn Fold)) {
+    for part in fold.parts() {
+        walk(&**part, visit);
+    }
+    visit(fold);
 }
 
 impl MergeAccumulator for Limited {
     fn push(&mut self, answer: ShardAnswer) -> Result<(), RejectedAnswer> {
-        let staged = self.fold.stage(&answer)?;
+        let response = Response::new(&answer);
+        let staged = self.fold.stage(&response)?;
         if staged.bytes > self.merge_bytes {
             return Err(RejectedAnswer::no_room(self.merge_bytes));
         }
@@ -101,8 +133,23 @@ impl MergeAccumulator for Limited {
         Ok(())
     }
 
+    fn warnings(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        walk(&*self.fold, &mut |fold| {
+            warnings.extend(fold.warnings(&self.ignored));
+        });
+        warnings
+    }
+
     fn partial(self: Box<Self>) -> Result<Merged, MergeFailure> {
-        self.fold.partial()
+        let mut partial = self.fold.partial()?;
+        // A node whose leaves have no content has its own content type, and nothing to note.
+        if !partial.body.is_empty() {
+            let mut note = Note::default();
+            walk(&*self.fold, &mut |fold| fold.note(&mut note));
+            note.attach(&mut partial);
+        }
+        Ok(partial)
     }
 
     fn finish(self: Box<Self>, _: Duration) -> BoxFuture<'static, Result<Merged, MergeFailure>> {

@@ -5,7 +5,7 @@
 //! be a wrong result.
 
 use super::fold::Room;
-use super::pointer::index;
+use super::pointer::{escape, index};
 use super::{RejectedAnswer, json};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -97,8 +97,17 @@ impl Frame {
     }
 
     /// Keeps the values that `other` has too. A container that only one of the frames has stays, because a shard without
-    /// matches may omit it. The order and the grouping of the frames do not change the result.
-    pub(super) fn agree(&mut self, other: &Self) {
+    /// matches may omit it. The order and the grouping of the frames do not change the result. `lose` receives the pointer
+    /// and the text of each value that is not kept.
+    pub(super) fn agree(&mut self, other: &Self, lose: &mut dyn FnMut(&str, &str)) {
+        let pointer = |name: &str| format!("/{}", escape(name));
+        for (name, member) in &other.members {
+            if let Member::Value(text) = member
+                && !self.members.contains_key(name)
+            {
+                lose(&pointer(name), text);
+            }
+        }
         self.length = self.length.max(other.length);
         self.members
             .retain(|name, own| match (own, other.members.get(name)) {
@@ -109,9 +118,15 @@ impl Frame {
                     }
                     true
                 }
-                (Member::Value(_), _) => false,
+                (Member::Value(own), other) => {
+                    lose(&pointer(name), own);
+                    if let Some(Member::Value(other)) = other {
+                        lose(&pointer(name), other);
+                    }
+                    false
+                }
                 (Member::Container(own), Some(Member::Container(other))) => {
-                    own.agree(other);
+                    own.agree(other, &mut |rest, text| lose(&(pointer(name) + rest), text));
                     true
                 }
                 (Member::Container(_), _) => true,
@@ -130,6 +145,11 @@ impl Frame {
             Member::Value(text) => rest.is_empty().then_some(text),
             Member::Container(inner) => inner.get(rest),
         }
+    }
+
+    /// Whether there is a value at the end of these tokens, or around it.
+    pub(super) fn has(&self, tokens: &[String]) -> bool {
+        (1..=tokens.len()).any(|length| self.get(&tokens[..length]).is_some())
     }
 
     /// Returns a container. Where there is none on the way to it, an object is created.

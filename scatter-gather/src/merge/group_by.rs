@@ -6,13 +6,15 @@
 //! the limit is rejected. A dropped group is never kept again, because `groups_max` names already sort before it. Therefore the
 //! sums of the kept groups are exact.
 
+use super::dropped::Dropped;
 use super::fold::{Fold, Room, Staged};
 use super::groups::{self, Group, Groups, Name};
+use super::kind::{self, Kind};
 use super::number::Sum;
+use super::response::Response;
 use super::sum;
-use super::{
-    JsonOptions, MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json, json_merge,
-};
+use super::{JsonOptions, MergeFailure, Merged, Pointer, RejectedAnswer, json, json_merge};
+use crate::Warning;
 use crate::gather::Reason;
 use quorate_core::error::Error;
 use serde::{Deserialize, Serialize};
@@ -36,10 +38,16 @@ pub enum GroupOrder {
 /// The options of `group_by`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "options such as {\"pointer\":\"/facets\"}"
+)]
 #[non_exhaustive]
 pub struct GroupByOptions {
     /// The JSON pointer to the groups: an object of numbers or of such objects, or a list. A number can be in a string.
+    /// An input can omit `""`, which is the whole answer.
+    #[serde(default)]
+    #[cfg_attr(feature = "server", schema(required = true))]
     pub pointer: Pointer,
     /// The maximum number of groups. The first ones by name are kept.
     #[serde(default = "GroupByOptions::groups_max")]
@@ -76,6 +84,8 @@ pub(super) struct GroupBy {
     room: Room,
     groups: Groups,
     other: Sum,
+    /// The members of groups on which the answers disagree, by their pointers within a group.
+    disputed: Dropped,
     bytes: usize,
 }
 
@@ -85,6 +95,7 @@ struct Change {
     groups: Groups,
     /// The number of stored groups to drop. They are those whose names sort last.
     dropped: usize,
+    disputed: Dropped,
     other: Sum,
     bytes: usize,
 }
@@ -96,12 +107,17 @@ impl GroupBy {
             room,
             groups: Groups::new(),
             other: Sum::default(),
+            disputed: Dropped::default(),
             bytes: 0,
         }
     }
 
     /// Returns the groups of an answer.
-    fn read(&self, answer: &ShardAnswer) -> Result<Groups, RejectedAnswer> {
+    fn read(
+        &self,
+        answer: &Response<'_>,
+        disputed: &mut Dropped,
+    ) -> Result<Groups, RejectedAnswer> {
         let GroupByOptions {
             pointer,
             key,
@@ -114,14 +130,14 @@ impl GroupBy {
             for element in json::elements(answer, pointer)? {
                 let (name, mut group) = groups::read_element(element, key, value, &mut room)?;
                 if let Some(earlier) = given.get(&name) {
-                    group.add(earlier)?;
+                    group.add(earlier, disputed)?;
                 }
                 given.insert(name, group);
             }
             return Ok(given);
         }
         groups::read_object(
-            json::require(answer, pointer)?,
+            kind::require(answer, pointer, &[Kind::Object])?,
             pointer,
             &Arc::default(),
             &mut given,
@@ -136,9 +152,11 @@ impl GroupBy {
     }
 
     /// Returns the changes that an answer causes.
-    fn change(&self, answer: &ShardAnswer) -> Result<Change, RejectedAnswer> {
+    fn change(&self, answer: &Response<'_>) -> Result<Change, RejectedAnswer> {
+        let mut disputed = Dropped::default();
         let mut change = Change {
-            groups: self.read(answer)?,
+            groups: self.read(answer, &mut disputed)?,
+            disputed,
             dropped: 0,
             other: self.other.clone(),
             bytes: self.bytes,
@@ -146,7 +164,7 @@ impl GroupBy {
         let mut new = 0;
         for (name, group) in &mut change.groups {
             if let Some(stored) = self.groups.get(name) {
-                group.add(stored)?;
+                group.add(stored, &mut change.disputed)?;
                 change.bytes -= stored.bytes(name);
             } else {
                 new += 1;
@@ -154,7 +172,7 @@ impl GroupBy {
             change.bytes += group.bytes(name);
         }
         if let Some(other) = &self.options.other
-            && let Some(raw) = json::at(json::text(&answer.body)?, other)?
+            && let Some(raw) = json::find(answer, other)?
         {
             change.other.add(&sum::number(raw, other)?)?;
         }
@@ -275,7 +293,7 @@ impl Fold for GroupBy {
         places
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let change = self.change(answer)?;
         Ok(Staged::new(change.bytes, move || {
             for _ in 0..change.dropped {
@@ -283,8 +301,18 @@ impl Fold for GroupBy {
             }
             self.groups.extend(change.groups);
             self.other = change.other;
+            self.disputed.extend("", &change.disputed);
             self.bytes = change.bytes;
         }))
+    }
+
+    fn warnings(&self, ignored: &[Pointer]) -> Vec<Warning> {
+        let mut lost = Dropped::default();
+        lost.extend(&format!("{}/*", self.options.pointer), &self.disputed);
+        let warning = lost.warning(ignored, |named, _, _| {
+            format!("groups lack {named}, because the leaves disagree and group_by adds up only \"value\": use a merge container")
+        });
+        warning.into_iter().collect()
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {
@@ -299,6 +327,7 @@ impl Fold for GroupBy {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::merge::ShardAnswer;
 
     /// Proves that an answer stages only its own groups, so that its cost does not increase with the merged state.
     #[test]
@@ -314,9 +343,10 @@ mod tests {
             nested: false,
         };
         let many = (0..1_000).map(|i| (i.to_string(), serde_json::Value::from(1)));
-        merger.stage(&answer(many.collect())).unwrap().commit();
+        let many = answer(many.collect());
+        merger.stage(&Response::new(&many)).unwrap().commit();
         let few = serde_json::json!({"7": 1, "a": 1, "0a": 1});
-        let change = merger.change(&answer(few)).unwrap();
+        let change = merger.change(&Response::new(&answer(few))).unwrap();
         assert_eq!((change.groups.len(), change.dropped), (2, 1));
     }
 }

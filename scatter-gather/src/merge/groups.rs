@@ -1,7 +1,9 @@
 //! Reads and writes the groups of `group_by`: the members of objects, which can be nested, or the elements of a list.
 
+use super::dropped::Dropped;
 use super::fold::Room;
 use super::frame::{Frame, Role};
+use super::kind::Kind;
 use super::number::Sum;
 use super::sort::Comparable;
 use super::{MergeFailure, Pointer, RejectedAnswer, json, sum};
@@ -44,17 +46,28 @@ impl Name {
 
 impl Group {
     fn read(number: &RawValue, pointer: &Pointer) -> Result<Self, RejectedAnswer> {
+        // The sum of SQL is null if a group has no values.
+        if number.get() == "null" {
+            return Ok(Self::default());
+        }
         Ok(Self {
-            sum: sum::number(json::unquoted(number), pointer)?,
+            sum: sum::number(number, pointer)?,
             is_string: number.get().starts_with('"'),
             frame: None,
         })
     }
 
-    pub(super) fn add(&mut self, other: &Self) -> Result<(), RejectedAnswer> {
+    /// Adds another part of this group. `dropped` receives the pointers within the group at which they disagree.
+    pub(super) fn add(
+        &mut self,
+        other: &Self,
+        dropped: &mut Dropped,
+    ) -> Result<(), RejectedAnswer> {
         self.is_string |= other.is_string;
         if let (Some(own), Some(other)) = (&mut self.frame, &other.frame) {
-            own.agree(other);
+            own.agree(other, &mut |pointer, text| {
+                dropped.insert(pointer, Kind::of(text))
+            });
         }
         self.sum.add(&other.sum)
     }
@@ -90,8 +103,7 @@ pub(super) fn read_object(
             json::LEVELS_MAX
         )));
     }
-    let what = "an object of numbers; a list of groups needs the options key and value";
-    let members: BTreeMap<Box<str>, &RawValue> = json::read(object, what, pointer)?;
+    let members: BTreeMap<Box<str>, &RawValue> = json::read(object, "an object", pointer)?;
     if !parents.is_empty() {
         let names = size_of_val(&**parents) + parents.iter().map(String::len).sum::<usize>();
         room.take((GROUP_BYTES + names) * members.len().max(1))?;
@@ -108,7 +120,13 @@ pub(super) fn read_object(
             let parents = parents.iter().cloned().chain([key.into()]).collect();
             read_object(value, pointer, &parents, groups, room)?;
         } else {
-            groups.insert(name(Comparable::Text(key)), Group::read(value, pointer)?);
+            let group = Group::read(value, pointer).map_err(|_| {
+                RejectedAnswer::malformed(format!(
+                    "a member of {} is not a number, or has too many digits: set the pointer to an object of numbers, or to a list with \"key\" and \"value\"",
+                    json::place(pointer)
+                ))
+            })?;
+            groups.insert(name(Comparable::Text(key)), group);
         }
     }
     Ok(())

@@ -4,8 +4,10 @@
 //! numbers themselves if the definition has `values`.
 
 use super::fold::{Fold, Staged};
+use super::kind::{self, Kind};
 use super::number::Decimal;
-use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
+use super::response::Response;
+use super::{MergeFailure, Merged, Pointer, RejectedAnswer, json};
 use quorate_core::error::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
@@ -16,10 +18,15 @@ const BOUNDS_MAX: usize = 1_000;
 /// The options of `histogram`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "options such as {\"pointer\":\"/counts\",\"bounds\":[1,10]}"
+)]
 #[non_exhaustive]
 pub struct HistogramOptions {
-    /// The JSON pointer to the counts.
+    /// The JSON pointer to the counts. An input can omit `""`, which is the whole answer.
+    #[serde(default)]
+    #[cfg_attr(feature = "server", schema(required = true))]
     pub pointer: Pointer,
     /// The upper bounds of the buckets in increasing order. One more bucket counts the numbers above the last bound.
     #[cfg_attr(feature = "server", schema(value_type = Vec<f64>))]
@@ -52,7 +59,7 @@ impl Histogram {
     }
 
     /// Returns the counts of one answer.
-    fn counts_of(&self, answer: &ShardAnswer) -> Result<Vec<u64>, RejectedAnswer> {
+    fn counts_of(&self, answer: &Response<'_>) -> Result<Vec<u64>, RejectedAnswer> {
         let HistogramOptions {
             pointer, values, ..
         } = &self.options;
@@ -64,11 +71,18 @@ impl Histogram {
             }
             return Ok(counts);
         }
-        let raw = json::require(answer, pointer)?;
-        let counts: Vec<u64> = json::read(raw, "an array of counts", pointer)?;
+        let hint =
+            "if the leaves send the numbers to sort into buckets, name their array in \"values\"";
+        let raw = kind::require(answer, pointer, &[Kind::Array]);
+        let counts = raw.and_then(|raw| json::read(raw, "an array of counts", pointer));
+        let counts: Vec<u64> = counts.map_err(|mut rejected| {
+            rejected.detail = format!("{}; {hint}", rejected.detail);
+            rejected
+        })?;
         if counts.len() != self.counts.len() {
             return Err(RejectedAnswer::malformed(format!(
-                "the answer has {} buckets at {pointer}, and the histogram has {}",
+                "{} has {} buckets, and the histogram has {}; {hint}",
+                json::place(pointer),
                 counts.len(),
                 self.counts.len()
             )));
@@ -93,7 +107,7 @@ impl Fold for Histogram {
         vec![&self.options.pointer]
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let mut counts = self.counts_of(answer)?;
         for (count, kept) in counts.iter_mut().zip(&self.counts) {
             *count = count.checked_add(*kept).ok_or_else(|| {

@@ -1,9 +1,11 @@
 //! Finds and compares values in JSON answers. Values are borrowed from the answer as raw text, so that only those that a merger
 //! keeps need to be copied.
 
+use super::kind::{self, Kind};
 use super::number::Decimal;
 use super::pointer::index;
-use super::{Pointer, RejectedAnswer, ShardAnswer};
+use super::response::{Node, Response};
+use super::{Pointer, RejectedAnswer};
 use crate::gather::Reason;
 use quorate_core::text::media_type;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -27,9 +29,9 @@ pub(crate) fn text(body: &[u8]) -> Result<&str, RejectedAnswer> {
 }
 
 /// Returns the whole answer. Rejects one that is not JSON.
-pub(super) fn document(answer: &ShardAnswer) -> Result<&RawValue, RejectedAnswer> {
-    parse(answer, |text| {
-        serde_json::from_str(text).map_err(|error| not_json(&error))
+pub(super) fn document<'a>(answer: &'a Response<'_>) -> Result<&'a RawValue, RejectedAnswer> {
+    parse(answer, |root| {
+        serde_json::from_str(root.text).map_err(|error| not_json(&error))
     })
 }
 
@@ -60,7 +62,11 @@ pub(super) fn nearest<'a, 't>(
     })
 }
 
-fn follow<'a>(text: &'a str, tokens: &[String]) -> Result<Option<&'a RawValue>, RejectedAnswer> {
+/// Returns the text of the value at the end of these tokens, like [`at`].
+pub(super) fn follow<'a>(
+    text: &'a str,
+    tokens: &[String],
+) -> Result<Option<&'a RawValue>, RejectedAnswer> {
     let mut reader = serde_json::Deserializer::from_str(text);
     let found = Descend(tokens).deserialize(&mut reader);
     match found.and_then(|found| reader.end().map(|()| found)) {
@@ -73,15 +79,15 @@ fn follow<'a>(text: &'a str, tokens: &[String]) -> Result<Option<&'a RawValue>, 
 
 /// Returns the text of the value at `pointer`, or `None`. Rejects an answer that is not JSON.
 pub(super) fn find<'a>(
-    answer: &'a ShardAnswer,
+    answer: &'a Response<'_>,
     pointer: &Pointer,
 ) -> Result<Option<&'a RawValue>, RejectedAnswer> {
-    parse(answer, |text| at(text, pointer))
+    parse(answer, |root| root.find(pointer.tokens()))
 }
 
 /// Returns the text of the value at `pointer`. Rejects an answer that has none.
 pub(super) fn require<'a>(
-    answer: &'a ShardAnswer,
+    answer: &'a Response<'_>,
     pointer: &Pointer,
 ) -> Result<&'a RawValue, RejectedAnswer> {
     find(answer, pointer)?
@@ -95,20 +101,29 @@ pub(super) fn read<'a, T: serde::Deserialize<'a>>(
     pointer: &Pointer,
 ) -> Result<T, RejectedAnswer> {
     serde_json::from_str(raw.get())
-        .map_err(|_| RejectedAnswer::malformed(format!("the answer's {pointer} is not {what}")))
+        .map_err(|_| RejectedAnswer::malformed(format!("{} is not {what}", place(pointer))))
 }
 
 /// Returns the elements of the array at `pointer`.
 pub(super) fn elements<'a>(
-    answer: &'a ShardAnswer,
+    answer: &'a Response<'_>,
     pointer: &Pointer,
 ) -> Result<Vec<&'a RawValue>, RejectedAnswer> {
-    read(require(answer, pointer)?, "an array", pointer)
+    let array = kind::require(answer, pointer, &[Kind::Array])?;
+    read(array, "an array", pointer)
 }
 
-/// Reads a number for comparisons.
+/// Returns the name of the value at a pointer in a rejection.
+pub(super) fn place(pointer: &Pointer) -> String {
+    if pointer.is_root() {
+        return "the answer".to_owned();
+    }
+    format!("the answer's {pointer}")
+}
+
+/// Reads a number for comparisons. It can be in a string.
 pub(super) fn decimal(raw: &RawValue, pointer: &Pointer) -> Result<Decimal, RejectedAnswer> {
-    Decimal::read(raw.get()).ok_or_else(|| no_number(pointer))
+    Decimal::read(unquoted(raw).get()).ok_or_else(|| no_number(pointer))
 }
 
 /// Returns the JSON text within a string such as `"12.5"`, in which some servers write numbers. Other values stay as they are.
@@ -121,16 +136,17 @@ pub(super) fn unquoted(raw: &RawValue) -> &RawValue {
 /// Returns the rejection of a value that is not a number within the limits.
 pub(super) fn no_number(pointer: &Pointer) -> RejectedAnswer {
     RejectedAnswer::malformed(format!(
-        "the answer's {pointer} is not a number, or has too many digits"
+        "{} is not a number, or has too many digits",
+        place(pointer)
     ))
 }
 
 /// Reads the text of an answer with `reader`. An answer that is neither JSON nor labelled as such is rejected for its type.
 fn parse<'a, T>(
-    answer: &'a ShardAnswer,
-    reader: impl FnOnce(&'a str) -> Result<T, RejectedAnswer>,
+    answer: &Response<'a>,
+    reader: impl FnOnce(&Node<'a>) -> Result<T, RejectedAnswer>,
 ) -> Result<T, RejectedAnswer> {
-    let parsed = || text(&answer.body).and_then(reader);
+    let parsed = || answer.root().and_then(reader);
     let given = answer.content_type.as_deref();
     let Some(given) = given.filter(|given| !is_json(given)) else {
         return parsed();
@@ -143,7 +159,7 @@ fn parse<'a, T>(
     Err(RejectedAnswer {
         reason: Reason::ContentType,
         detail: format!(
-            "the answer is {:?} but this merger reads application/json",
+            "the answer is {:?} but this merger reads application/json: let the leaves send that, or use \"concat\" or a merge container",
             given.chars().take(80).collect::<String>()
         ),
     })

@@ -4,11 +4,17 @@
 //! define how to resolve it. The bodies are stored unchanged and merged at the end in the order of the shards, so that
 //! `first` and `last` do not depend on the order of arrival.
 
+use super::dropped::{self, Dropped};
 use super::fold::{Fold, Staged};
-use super::{MergeFailure, Merged, RejectedAnswer, ShardAnswer, json};
+use super::kind::Kind;
+use super::pointer::escape;
+use super::response::Response;
+use super::{MergeFailure, Merged, Pointer, RejectedAnswer, json};
+use crate::Warning;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 /// The memory that a member or an element takes in addition to its text while documents are merged, in bytes.
@@ -61,6 +67,8 @@ pub(super) struct JsonMerge {
     bytes: usize,
     /// Whether a shard has had no content.
     has_skipped: bool,
+    /// The merged document, which both the warnings and the result need.
+    union: OnceCell<Result<(Merged, Dropped), MergeFailure>>,
 }
 
 impl JsonMerge {
@@ -70,7 +78,15 @@ impl JsonMerge {
             bodies: BTreeMap::new(),
             bytes: 0,
             has_skipped: false,
+            union: OnceCell::new(),
         }
+    }
+
+    fn union(&self) -> &Result<(Merged, Dropped), MergeFailure> {
+        self.union.get_or_init(|| {
+            let bodies: Vec<Bytes> = self.bodies.values().cloned().collect();
+            unite(&bodies, self.options)
+        })
     }
 }
 
@@ -79,7 +95,7 @@ impl Fold for JsonMerge {
         true
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let text = json::document(answer)?.get().as_bytes();
         let body = answer.body.slice_ref(text);
         // While documents are merged, a member or element takes more memory than its text.
@@ -88,6 +104,7 @@ impl Fold for JsonMerge {
         Ok(Staged::new(bytes, move || {
             self.bytes = bytes;
             self.bodies.insert(answer.index, body);
+            self.union.take();
         }))
     }
 
@@ -95,13 +112,38 @@ impl Fold for JsonMerge {
         self.has_skipped = true;
     }
 
+    fn warnings(&self, ignored: &[Pointer]) -> Vec<Warning> {
+        let Ok((_, lost)) = self.union() else {
+            return Vec::new();
+        };
+        let warning = lost.warning(ignored, |named, first, kind| {
+            let remedy = remedy(first, kind).unwrap_or_else(|| "use a merge container".to_owned());
+            format!("the result has only one of the values at {named}: {remedy}")
+        });
+        warning.into_iter().collect()
+    }
+
     fn finish(&self) -> Result<Merged, MergeFailure> {
         if self.bodies.is_empty() && self.has_skipped {
             return Ok(Merged::json("{}"));
         }
-        let bodies: Vec<Bytes> = self.bodies.values().cloned().collect();
-        merge_documents(&bodies, self.options)
+        let (merged, _) = self.union().as_ref().map_err(Clone::clone)?;
+        Ok(merged.clone())
     }
+}
+
+/// Returns how to combine the different values at a pointer.
+fn remedy(pointer: &str, kind: Kind) -> Option<String> {
+    if kind == Kind::Array {
+        return Some(r#"add "arrays":"concat""#.to_owned());
+    }
+    let merger = dropped::merger_for(pointer, kind)?;
+    if pointer.is_empty() {
+        return Some(format!("use {merger}"));
+    }
+    Some(format!(
+        r#"use "each" with "first" and mergers such as {merger}"#
+    ))
 }
 
 /// Merges documents.
@@ -109,6 +151,11 @@ pub(super) fn merge_documents(
     documents: &[Bytes],
     options: JsonOptions,
 ) -> Result<Merged, MergeFailure> {
+    unite(documents, options).map(|(merged, _)| merged)
+}
+
+/// Returns the merged document, and the places at which a conflict has discarded a value.
+fn unite(documents: &[Bytes], options: JsonOptions) -> Result<(Merged, Dropped), MergeFailure> {
     let documents = documents.iter().map(|body| serde_json::from_slice(body));
     let documents: Vec<&RawValue> = documents
         .collect::<Result<_, _>>()
@@ -117,9 +164,10 @@ pub(super) fn merge_documents(
         options,
         place: Vec::new(),
         text: String::new(),
+        lost: Dropped::default(),
     };
     union.add(&documents)?;
-    Ok(Merged::json(union.text))
+    Ok((Merged::json(union.text), union.lost))
 }
 
 /// The merged document while it is being written. A value that only one document has is copied unchanged.
@@ -128,6 +176,7 @@ struct Union {
     /// The path of member names from the top of the document to the current value.
     place: Vec<String>,
     text: String,
+    lost: Dropped,
 }
 
 impl Union {
@@ -138,12 +187,14 @@ impl Union {
             match kept.first() {
                 None => kept.push(value),
                 Some(first) if self.combines(first, value) => kept.push(value),
-                Some(first) => match self.options.conflict {
-                    OnConflict::First => {}
-                    OnConflict::Last => kept = vec![value],
-                    OnConflict::Error if json::is_equal(first, value) => {}
-                    OnConflict::Error => return Err(self.conflict()),
-                },
+                Some(first) => {
+                    if !json::is_equal(first, value) {
+                        self.conflict(Kind::of(first.get()).min(Kind::of(value.get())))?;
+                    }
+                    if self.options.conflict == OnConflict::Last {
+                        kept = vec![value];
+                    }
+                }
             }
         }
         match kept[..] {
@@ -193,12 +244,18 @@ impl Union {
         arrays || both('{') && self.place.len() < json::LEVELS_MAX
     }
 
-    fn conflict(&self) -> MergeFailure {
-        let names = self.place.iter();
-        let names = names.map(|name| format!("/{}", name.replace('~', "~0").replace('/', "~1")));
-        MergeFailure::NoResult(format!(
-            "the documents differ at {:?}: set conflict to first or last, or let each shard return separate members",
-            names.collect::<String>()
-        ))
+    /// Records that the documents have different values at the current path, or fails if the options do not resolve that.
+    fn conflict(&mut self, kind: Kind) -> Result<(), MergeFailure> {
+        let names = self.place.iter().map(|name| format!("/{}", escape(name)));
+        let pointer: String = names.collect();
+        if self.options.conflict != OnConflict::Error {
+            self.lost.insert(&pointer, kind);
+            return Ok(());
+        }
+        let remedy = remedy(&pointer, kind);
+        let remedy = remedy.unwrap_or_else(|| "let each shard return separate members".to_owned());
+        Err(MergeFailure::NoResult(format!(
+            "the documents differ at {pointer:?}: {remedy}, or set conflict to first or last"
+        )))
     }
 }

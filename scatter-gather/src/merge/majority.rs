@@ -5,6 +5,7 @@
 //! answer.
 
 use super::fold::{Fold, Staged};
+use super::response::Response;
 use super::{MergeFailure, Merged, NO_CONTENT, Pointer, RejectedAnswer, ShardAnswer, json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,7 +19,11 @@ const BALLOT_BYTES: usize = 128;
 /// The options of `majority`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "options such as {\"pointer\":\"/value\"}"
+)]
 #[non_exhaustive]
 pub struct MajorityOptions {
     /// The JSON pointer to the value that is compared. If absent, whole bodies are compared.
@@ -73,7 +78,10 @@ impl Majority {
             None => answer.body.clone(),
             // No value has an empty text.
             Some(_) if answer.is_no_content() => Bytes::new(),
-            Some(pointer) => json::canonical(json::require(&answer, pointer)?).into(),
+            Some(pointer) => {
+                let response = Response::new(&answer);
+                json::canonical(json::require(&response, pointer)?).into()
+            }
         };
         let ballot = Ballot {
             votes,
@@ -117,7 +125,7 @@ impl Fold for Majority {
         self.options.pointer.is_some()
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let ballots = self.ballots(answer)?;
         let added = ballots.iter().map(|(choice, ballot)| {
             match self.ballots.get(choice) {
@@ -164,7 +172,7 @@ impl Fold for Majority {
                 body: best.body.clone(),
             }),
             _ => Err(MergeFailure::NoResult(format!(
-                "no majority: {} different answers from {all} shards, the most frequent from {}",
+                "no majority: {} different answers from {all} shards, the most frequent from {}. If they differ only in members such as a duration, name the value to compare in \"pointer\"",
                 self.ballots.len(),
                 best.map_or(0, |best| best.votes)
             ))),

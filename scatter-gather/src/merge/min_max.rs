@@ -1,8 +1,12 @@
 //! `min` and `max`: return the smallest or largest number at a pointer, as its leaf wrote it.
+//!
+//! `false` counts as 0 and `true` as 1. `max` of a flag thus says whether any shard has set it, and `min` whether all have.
 
 use super::fold::{Fold, Staged};
+use super::kind::{self, Kind};
 use super::number::Decimal;
-use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
+use super::response::Response;
+use super::{MergeFailure, Merged, Pointer, RejectedAnswer, json};
 use std::cmp::Ordering;
 
 /// The state of `min` and `max`.
@@ -38,9 +42,14 @@ impl Fold for MinMax {
         vec![&self.pointer]
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
-        let raw = json::require(answer, &self.pointer)?;
-        let number = json::decimal(raw, &self.pointer)?;
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
+        let raw = kind::require(answer, &self.pointer, &[Kind::Number, Kind::Flag])?;
+        let text = match raw.get() {
+            "false" => "0",
+            "true" => "1",
+            _ => json::unquoted(raw).get(),
+        };
+        let number = Decimal::read(text).ok_or_else(|| json::no_number(&self.pointer))?;
         let bytes = size_of::<Self>() + number.bytes() + raw.get().len();
         let better = self
             .best

@@ -11,13 +11,18 @@
 //! `concat` and `first`, and breaks ties between equal elements. The exception to the equation is `json` with the conflict rule
 //! `first` or `last`, if the values at one place have different types: an inner node discards values that its parent could merge.
 //!
+//! **Warnings.** A built-in merger says what its result leaves out ([`MergeAccumulator::warnings`]). The definition can end each
+//! warning, by merging that part or by confirming the loss.
+//!
 //! **Memory.** `merge_bytes` limits the state. The answer that exceeds it is rejected with [`Reason::MergeBytes`].
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod bodies;
 mod builtin;
 mod concat;
 mod count;
 mod document;
+mod dropped;
 mod each;
 pub(crate) mod edit;
 mod first;
@@ -28,18 +33,22 @@ mod groups;
 mod histogram;
 pub(crate) mod json;
 mod json_merge;
+mod kind;
 pub(crate) mod line;
 mod majority;
 mod min_max;
 mod no_content;
+mod note;
 mod number;
 mod optional;
 mod pointer;
 mod request;
+mod response;
 mod sort;
 mod spec;
 mod sum;
 mod top_k;
+mod unmerged;
 
 #[cfg(test)]
 mod tests;
@@ -137,7 +146,7 @@ impl Merged {
 pub struct RejectedAnswer {
     /// The reason for the shard report.
     pub reason: Reason,
-    /// A description, which contains no part of the answer.
+    /// A description, which contains no value of the answer.
     pub detail: String,
 }
 

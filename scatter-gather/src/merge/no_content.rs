@@ -4,6 +4,7 @@
 //! other nodes. It sends only the number of these answers, in the content type of an empty body.
 
 use super::fold::{Fold, Staged};
+use super::response::Response;
 use super::{MergeFailure, Merged, RejectedAnswer, ShardAnswer};
 use bytes::Bytes;
 
@@ -37,7 +38,11 @@ fn leaves_without_content(answer: &ShardAnswer) -> Option<u64> {
 }
 
 impl Fold for SkipNoContent {
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn parts(&self) -> &[Box<dyn Fold>] {
+        std::slice::from_ref(&self.fold)
+    }
+
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         if let Some(answers) = leaves_without_content(answer) {
             // The state does not grow, so there is no size to check.
             return Ok(Staged::new(0, move || {

@@ -1,8 +1,11 @@
 //! The option `optional` of mergers. Servers omit their statistics if nothing matches, and their facets if none were requested.
+//!
+//! `sum`, `min` and `max` skip `null` also without the option, because that is their result in SQL if no row matches.
 
 use super::fold::{Fold, Staged};
 use super::pointer::index;
-use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
+use super::response::Response;
+use super::{MergeFailure, Merged, Pointer, RejectedAnswer, json};
 use quorate_core::error::Error;
 
 /// What an answer has at a pointer. The result has the greatest presence of all answers.
@@ -14,7 +17,7 @@ pub(super) enum Presence {
 }
 
 impl Presence {
-    pub(super) fn of(answer: &ShardAnswer, pointer: &Pointer) -> Result<Self, RejectedAnswer> {
+    pub(super) fn of(answer: &Response<'_>, pointer: &Pointer) -> Result<Self, RejectedAnswer> {
         if let Some(value) = json::find(answer, pointer)? {
             return Ok(if value.get() == "null" {
                 Self::Null
@@ -22,7 +25,7 @@ impl Presence {
                 Self::Value
             });
         }
-        let (text, tokens) = (json::text(&answer.body)?, pointer.tokens());
+        let (text, tokens) = (answer.root()?.text, pointer.tokens());
         let (around, depth) = match tokens {
             [] | [_] => (text.trim(), 0),
             [parents @ .., _] => json::nearest(text, parents)
@@ -50,16 +53,24 @@ pub(super) struct Optional {
     source: Pointer,
     /// Its place in the result, and thus in the answer of an inner node.
     result: Pointer,
+    /// Whether the value may be absent. Otherwise, only `null` is skipped.
+    may_be_absent: bool,
     presence: Presence,
     bytes: usize,
 }
 
 impl Optional {
-    pub(super) fn new(fold: Box<dyn Fold>, source: &Pointer, result: &Pointer) -> Self {
+    pub(super) fn new(
+        fold: Box<dyn Fold>,
+        source: &Pointer,
+        result: &Pointer,
+        may_be_absent: bool,
+    ) -> Self {
         Self {
             fold,
             source: source.clone(),
             result: result.clone(),
+            may_be_absent,
             presence: Presence::Absent,
             bytes: 0,
         }
@@ -69,6 +80,7 @@ impl Optional {
     fn without_value(&self) -> Option<Merged> {
         match self.presence {
             Presence::Value => None,
+            Presence::Absent if !self.may_be_absent => None,
             Presence::Absent if !self.result.is_root() => Some(Merged::json("{}")),
             _ => Some(Merged::json(self.result.wrap("null"))),
         }
@@ -84,13 +96,24 @@ impl Fold for Optional {
         self.fold.result_pointers()
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn parts(&self) -> &[Box<dyn Fold>] {
+        std::slice::from_ref(&self.fold)
+    }
+
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let pointer = if answer.nested {
             &self.result
         } else {
             &self.source
         };
-        let given = Presence::of(answer, pointer)?;
+        let given = if self.may_be_absent {
+            Presence::of(answer, pointer)?
+        } else if json::find(answer, pointer)?.is_some_and(|value| value.get() == "null") {
+            Presence::Null
+        } else {
+            // The merger rejects an answer without the value.
+            Presence::Value
+        };
         let staged = match given {
             Presence::Value => self.fold.stage(answer)?,
             Presence::Absent | Presence::Null => Staged::new(self.bytes, || {}),
@@ -101,6 +124,10 @@ impl Fold for Optional {
             *bytes = staged.bytes;
             staged.commit();
         }))
+    }
+
+    fn skip(&mut self, answers: u64) {
+        self.fold.skip(answers);
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {

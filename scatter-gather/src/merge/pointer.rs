@@ -3,6 +3,7 @@
 use super::json;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -20,11 +21,25 @@ pub struct Pointer {
 /// The error for a text that is not a valid pointer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the JSON pointer {text:?} is not valid: write \"\" for the whole document or \"/name/name\", with ~1 for / and ~0 for ~ (RFC 6901), at most {TOKENS_MAX} names"
+    "the JSON pointer {text:?} is not valid: write \"\" for the whole document or {:?}, with ~1 for / and ~0 for ~ (RFC 6901), at most {TOKENS_MAX} names",
+    translate(.text)
 )]
 pub struct PointerError {
     /// The first 64 characters of the text.
     pub text: String,
+}
+
+/// Returns the pointer that a path such as `$.rows[0].n` or `rows.0.n` stands for, or else an example.
+fn translate(path: &str) -> String {
+    let names = path
+        .trim_start_matches(['$', '#'])
+        .split(['.', '/', '[', ']']);
+    let names = names.filter(|name| !name.is_empty());
+    let pointer: String = names.flat_map(|name| ["/", name]).collect();
+    if pointer.is_empty() || path.starts_with('/') {
+        return "/name/name".to_owned();
+    }
+    pointer
 }
 
 impl Pointer {
@@ -100,6 +115,14 @@ impl FromStr for Pointer {
     }
 }
 
+/// Returns a name as it is written in a pointer.
+pub(super) fn escape(name: &str) -> Cow<'_, str> {
+    if name.contains(['~', '/']) {
+        return name.replace('~', "~0").replace('/', "~1").into();
+    }
+    name.into()
+}
+
 fn unescape(token: &str) -> Option<String> {
     let mut escapes = token.split('~').skip(1);
     let is_valid = escapes.all(|rest| rest.starts_with(['0', '1']));
@@ -110,7 +133,7 @@ fn unescape(token: &str) -> Option<String> {
 impl fmt::Display for Pointer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for token in &self.tokens {
-            write!(f, "/{}", token.replace('~', "~0").replace('/', "~1"))?;
+            write!(f, "/{}", escape(token))?;
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! A merger is an object with one member, whose name is the merger and whose value is its options, such as
 //! `{"sum":{"pointer":"/value"}}`. A merger that needs no options can be written as its name, such as `"concat"`.
 
+use super::dropped::IGNORED_MAX;
 use super::each::PARTS_MAX;
 use super::{
     Builtin, ConcatOptions, CountOptions, GroupByOptions, HistogramOptions, JsonOptions,
@@ -10,7 +11,10 @@ use super::{
 };
 use quorate_core::error::Error;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer};
-use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
+use serde::de::{
+    DeserializeSeed, Deserializer, Error as _, IgnoredAny, IntoDeserializer as _, MapAccess,
+    Visitor,
+};
 use serde::ser::{Error as _, Serializer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -29,9 +33,9 @@ pub enum MergeSpec {
     TopK(TopKOptions),
     /// Adds up numbers.
     Sum(PointerOptions),
-    /// Returns the smallest number.
+    /// Returns the smallest number. Of flags, it returns whether all are true.
     Min(PointerOptions),
-    /// Returns the largest number.
+    /// Returns the largest number. Of flags, it returns whether any is true.
     Max(PointerOptions),
     /// Counts answers or elements of arrays.
     Count(CountOptions),
@@ -52,6 +56,8 @@ pub enum MergeSpec {
     Http(MergeContainer),
     /// Calls a merge container that uses gRPC.
     Grpc(MergeContainer),
+    /// In `each`, lists the JSON pointers to the members that the result may lose without a warning. `*` stands for each name or index.
+    Ignore(Vec<Pointer>),
 }
 
 /// No options.
@@ -63,12 +69,17 @@ pub struct NoOptions {}
 /// The options of `sum`, `min` and `max`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "options such as {\"pointer\":\"/value\"}"
+)]
 #[non_exhaustive]
 pub struct PointerOptions {
-    /// The JSON pointer to the number.
+    /// The JSON pointer to the number, which can be in a string. An input can omit `""`, which is the whole answer.
+    #[serde(default)]
+    #[cfg_attr(feature = "server", schema(required = true))]
     pub pointer: Pointer,
-    /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    /// Whether an answer adds nothing if the value is absent. Otherwise, such an answer is rejected. `null` never adds anything.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }
@@ -187,6 +198,16 @@ impl MergeSpec {
                 "merge.each: the list contains each, http or grpc, which cannot be nested; list only other mergers",
             ));
         }
+        if self.ignored().count() > IGNORED_MAX {
+            return Err(Error::invalid(format!(
+                "merge.each: name at most {IGNORED_MAX} pointers in ignore"
+            )));
+        }
+        if self.parts().iter().all(Self::is_ignore) {
+            return Err(Error::invalid(
+                "merge.ignore: it merges nothing: list it in {\"each\":[…]} beside a merger",
+            ));
+        }
         self.fold(page, 0).map_or(Ok(()), |fold| fold.check())
     }
 
@@ -196,6 +217,18 @@ impl MergeSpec {
             Self::Each(parts) => parts,
             _ => std::slice::from_ref(self),
         }
+    }
+
+    pub(super) fn is_ignore(&self) -> bool {
+        matches!(self, Self::Ignore(_))
+    }
+
+    /// Returns the pointers of `ignore`.
+    pub(super) fn ignored(&self) -> impl Iterator<Item = &Pointer> {
+        self.parts().iter().flat_map(|part| match part {
+            Self::Ignore(pointers) => &pointers[..],
+            _ => &[],
+        })
     }
 
     fn top_ks(&self) -> impl Iterator<Item = &TopKOptions> {
@@ -228,6 +261,7 @@ impl MergeSpec {
 fn has_array_as_options(definition: &Value) -> bool {
     let mut members = definition.as_object().into_iter().flatten();
     members.any(|(name, options)| match options {
+        Value::Array(_) if name == "ignore" => false,
         Value::Array(parts) => name != "each" || parts.iter().any(has_array_as_options),
         _ => false,
     })
@@ -267,18 +301,55 @@ impl<'de> Visitor<'de> for NameOrObject {
     }
 
     fn visit_str<E: serde::de::Error>(self, name: &str) -> Result<MergeSpec, E> {
+        refuse_guess(name)?;
         let none = MapDeserializer::new(std::iter::empty::<(&str, &str)>());
         let object = MapDeserializer::new(std::iter::once((name, none)));
         MergeSpec::deserialize(MapAccessDeserializer::new(object))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<MergeSpec, A::Error> {
-        let spec = MergeSpec::deserialize(MapAccessDeserializer::new(&mut map))?;
+        let spec = MergeSpec::deserialize(MapAccessDeserializer::new(CheckedName(&mut map)))?;
         match map.next_key::<IgnoredAny>()? {
             None => Ok(spec),
             Some(_) => Err(A::Error::custom(
                 "the object has more than one member; name one merger, or several within {\"each\":[…]}",
             )),
         }
+    }
+}
+
+/// Rejects a name that other tools have for a merger, and says what replaces it.
+fn refuse_guess<E: serde::de::Error>(name: &str) -> Result<(), E> {
+    let remedy = match name {
+        "any" | "or" => "use max, which is true if any flag is",
+        "all" | "and" => "use min, which is true if all flags are",
+        "avg" | "average" | "mean" => {
+            "averages cannot be merged: let the leaves send a sum and a count, and add up both"
+        }
+        "drop" => "use ignore, which lists the members that may be lost",
+        _ => return Ok(()),
+    };
+    Err(E::custom(format!("there is no merger `{name}`: {remedy}")))
+}
+
+/// An object whose names pass [`refuse_guess`].
+struct CheckedName<A>(A);
+
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for CheckedName<A> {
+    type Error = A::Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, A::Error> {
+        let Some(name) = self.0.next_key::<String>()? else {
+            return Ok(None);
+        };
+        refuse_guess::<A::Error>(&name)?;
+        seed.deserialize(name.into_deserializer()).map(Some)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, A::Error> {
+        self.0.next_value_seed(seed)
     }
 }

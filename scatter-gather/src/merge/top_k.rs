@@ -8,8 +8,11 @@
 //! order is therefore rejected, and elements with equal scores stay in the order of their leaf.
 
 use super::fold::{Fold, Staged};
+use super::kind::is_number;
+use super::response::Response;
 use super::sort::{Comparable, FIELDS_MAX, MissingScores, Order, ScoreKind, SortField};
-use super::{MergeFailure, Merged, Page, Pointer, RejectedAnswer, ShardAnswer, json};
+use super::{MergeFailure, Merged, Page, Pointer, RejectedAnswer, json};
+use crate::Warning;
 use crate::gather::Reason;
 use quorate_core::error::Error;
 use serde::{Deserialize, Serialize};
@@ -26,10 +29,15 @@ const ENTRY_BYTES: usize = 96;
 /// The options of `top_k`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "options such as {\"pointer\":\"/hits\",\"score\":\"/score\",\"k\":10}"
+)]
 #[non_exhaustive]
 pub struct TopKOptions {
-    /// The JSON pointer to the array.
+    /// The JSON pointer to the array. An input can omit `""`, which is the whole answer.
+    #[serde(default)]
+    #[cfg_attr(feature = "server", schema(required = true))]
     pub pointer: Pointer,
     /// The JSON pointer to the score within an element.
     pub score: Pointer,
@@ -116,6 +124,8 @@ impl Rank {
 struct Types {
     numbers: u64,
     texts: u64,
+    /// The fields with a text that is not a number.
+    words: u64,
 }
 
 impl Types {
@@ -123,6 +133,11 @@ impl Types {
         for (field, score) in rank.scores().take(2 * FIELDS_MAX).enumerate() {
             self.numbers |= u64::from(matches!(score, Comparable::Number(_))) << field;
             self.texts |= u64::from(matches!(score, Comparable::Text(_))) << field;
+            if self.words & (1 << field) == 0
+                && matches!(score, Comparable::Text(text) if !is_number(text))
+            {
+                self.words |= 1 << field;
+            }
         }
     }
 
@@ -260,7 +275,7 @@ impl TopK {
     }
 
     /// Returns the limit that a leaf has echoed, if that has cut its array of `length` elements before the end of the page.
-    fn cap(&self, answer: &ShardAnswer, length: usize) -> Result<Option<usize>, RejectedAnswer> {
+    fn cap(&self, answer: &Response<'_>, length: usize) -> Result<Option<usize>, RejectedAnswer> {
         let Some(echo) = self.echo.as_ref().filter(|_| length < self.capacity()) else {
             return Ok(None);
         };
@@ -330,7 +345,7 @@ impl Fold for TopK {
         vec![&self.options.pointer]
     }
 
-    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let mut types = Types::default();
         let elements = json::elements(answer, &self.options.pointer)?;
         let cap = self.cap(answer, elements.len())?;
@@ -352,6 +367,7 @@ impl Fold for TopK {
             self.capped_at = self.capped_at.into_iter().chain(cap).min();
             self.types.numbers |= types.numbers;
             self.types.texts |= types.texts;
+            self.types.words |= types.words;
             let mut old: Vec<_> = self.kept.drain(..).map(Some).collect();
             let mut new: Vec<_> = new.into_iter().map(Some).collect();
             self.kept.extend(page.into_iter().filter_map(|at| {
@@ -364,6 +380,25 @@ impl Fold for TopK {
                 Some(Entry { rank, element })
             }));
         }))
+    }
+
+    fn warnings(&self, _ignored: &[Pointer]) -> Vec<Warning> {
+        // With a page, an answer in another order than that of the texts is rejected.
+        if self.is_paged {
+            return Vec::new();
+        }
+        let only_numbers = self.types.texts & !self.types.words;
+        let mut fields = self.fields.iter().take(2 * FIELDS_MAX).enumerate();
+        let found =
+            fields.find(|(bit, field)| field.kind.is_none() && only_numbers & (1 << bit) != 0);
+        let warning = found.map(|(_, field)| {
+            let detail = format!(
+                r#"the scores at {} are numbers in strings, and as texts, "9" exceeds "10": add "as":"number", or "as":"lowercase" to compare texts"#,
+                json::quoted(&field.score.to_string())
+            );
+            Warning::new("compared_texts", detail)
+        });
+        warning.into_iter().collect()
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {

@@ -29,7 +29,7 @@ async fn broken_answers_have_reasons() {
         (ok("application/json", &huge), "too_large"),
         (ok("text/html", "<html>"), "content_type"),
         (ok("application/json", "{\"value\":"), "nonsense"),
-        (ok("application/json", "{\"value\":\"7\"}"), "nonsense"),
+        (ok("application/json", "{\"value\":\"x\"}"), "nonsense"),
         (ok("application/json", "{}"), "nonsense"),
         (answer(200, &packed, "{\"value\":7}"), "content_type"),
         (answer(302, &away, ""), "status"),

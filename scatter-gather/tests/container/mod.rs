@@ -10,6 +10,7 @@ mod grpc_gate;
 mod keys;
 mod malformed;
 mod merge_request;
+mod mergers;
 mod names;
 mod ordinary;
 mod pages;

@@ -121,11 +121,11 @@ async fn the_root_reports_failures_at_each_level() {
     }
 }
 
-/// Proves that `concat` in a tree keeps bodies and their content type, also if the result of one node is a JSON value.
+/// Proves that `concat` in a tree keeps the bytes of bodies, also if the result of one node is a JSON value.
 #[tokio::test(flavor = "multi_thread")]
 async fn inner_nodes_pass_bodies_unchanged() {
     let root = Container::root().await;
-    let concat = value!("concat");
+    let concat = value!({"concat": {"separator": ""}});
     for (content_type, body) in [
         ("application/x-ndjson", "{}\n"),
         ("application/json", "{}\n"),
@@ -143,7 +143,13 @@ async fn inner_nodes_pass_bodies_unchanged() {
         root.define("top", &top).await;
         let response = root.query("top", &[], "").await;
         assert_eq!(response.text(), body.repeat(3));
-        assert_eq!(response.header("content-type"), content_type);
+        // Several JSON values are not labelled as one.
+        let final_type = if body.ends_with('\n') {
+            "application/x-ndjson"
+        } else {
+            "text/plain; charset=utf-8"
+        };
+        assert_eq!(response.header("content-type"), final_type);
         let is_json = root.account("one").await.get("result").is_some();
         assert_eq!(is_json, content_type == "application/json");
     }

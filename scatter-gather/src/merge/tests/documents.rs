@@ -91,7 +91,7 @@ fn an_optional_value_adds_nothing() {
             [merger, [{}, {}], {}],
             [merger, [{}, {"v": null}], {"v": null}],
         ]));
-        let rejected = rejection(&merger, &json!({"v": true}));
+        let rejected = rejection(&merger, &json!({"v": "many"}));
         assert_eq!(rejected.reason, Reason::Malformed, "{name}");
     }
     let count = json!({"count": {"pointer": "/n", "of": "/v", "optional": true}});

@@ -2,16 +2,21 @@
 //! enforced, and no answer causes a panic.
 
 mod documents;
+#[cfg(feature = "server")]
+mod manual;
 mod orders;
 mod ordinary;
 mod pages;
 mod root;
 mod server;
+mod services;
 mod undivided;
+mod warnings;
 
 use super::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 fn spec(value: Value) -> MergeSpec {
     let spec: MergeSpec = serde_json::from_value(value).unwrap();
@@ -40,12 +45,23 @@ fn finish(merging: Box<dyn MergeAccumulator>) -> Result<Merged, MergeFailure> {
     finished.expect("a built-in merger waits for nothing")
 }
 
-fn merge(spec: &MergeSpec, pieces: &[ShardAnswer]) -> Result<Merged, MergeFailure> {
+fn gathered(spec: &MergeSpec, pieces: &[ShardAnswer]) -> Box<dyn MergeAccumulator> {
     let mut merging = begin(spec);
     for piece in pieces {
         merging.push(piece.clone()).unwrap();
     }
-    finish(merging)
+    merging
+}
+
+fn merge(spec: &MergeSpec, pieces: &[ShardAnswer]) -> Result<Merged, MergeFailure> {
+    finish(gathered(spec, pieces))
+}
+
+fn codes(warnings: &[Warning]) -> BTreeSet<String> {
+    warnings
+        .iter()
+        .map(|warning| warning.code.to_string())
+        .collect()
 }
 
 fn text(merged: &Merged) -> &str {
@@ -64,22 +80,22 @@ fn pieces(answers: &Value) -> Vec<ShardAnswer> {
         .collect()
 }
 
-/// Merges with the first `cut` answers below one inner node, and the others below another.
-fn merge_in_tree(
+/// Returns a root with the first `cut` answers below one inner node, and the others below another. Also returns the warnings of
+/// these nodes.
+fn tree(
     spec: &MergeSpec,
     pieces: &[ShardAnswer],
     cut: usize,
-) -> Result<Merged, MergeFailure> {
+) -> (Box<dyn MergeAccumulator>, Vec<Warning>) {
     let (left, right) = pieces.split_at(cut.min(pieces.len()));
     let mut root = begin(spec);
+    let mut warnings = Vec::new();
     for (index, part) in (0..).zip([left, right]) {
         if part.is_empty() {
             continue;
         }
-        let mut inner = begin(spec);
-        for piece in part {
-            inner.push(piece.clone()).unwrap();
-        }
+        let inner = gathered(spec, part);
+        warnings.extend(inner.warnings());
         let partial = inner.partial().unwrap();
         root.push(ShardAnswer {
             nested: true,
@@ -88,6 +104,15 @@ fn merge_in_tree(
         })
         .unwrap();
     }
+    (root, warnings)
+}
+
+fn merge_in_tree(
+    spec: &MergeSpec,
+    pieces: &[ShardAnswer],
+    cut: usize,
+) -> Result<Merged, MergeFailure> {
+    let (root, _) = tree(spec, pieces, cut);
     finish(root)
 }
 
@@ -125,6 +150,10 @@ fn all_specs() -> Vec<MergeSpec> {
         json!({"group_by":{"pointer":"/facets","groups_max":3,"other":"/other"}}),
         json!({"group_by":{"pointer":"/facets","top":2,"other":"/rest/sum"}}),
         json!({"json":{"conflict":"last","arrays":"concat"}}),
+        json!({"count":{"pointer":"/some/rows","optional":true}}),
+        json!({"each":[{"count":{"pointer":"/hits"}}, {"max":{"pointer":"/cut","optional":true}}, {"ignore":["/some/*"]}]}),
+        json!({"each":[{"min":{"pointer":"/cut","optional":true}}, {"sum":{"pointer":"/total","optional":true}}, "first"]}),
+        json!({"concat":{"separator":""}}),
         json!("first"),
         json!("majority"),
         json!({"each":[{"top_k":{"pointer":"/hits","score":"/score","key":"/id","k":2}},
@@ -149,6 +178,8 @@ prop_compose! {
         facets in prop::collection::btree_map("[a-e]", 0..9_u32, 0..4),
         rows in prop::collection::btree_map(prop::option::of("[abA]"), (0..3_u8, any::<bool>(), 0..2_u8), 0..3),
         presence in 0..5_u8,
+        cut: bool,
+        total in prop_oneof![Just(json!(null)), Just(json!(2)), Just(json!("0.5"))],
     ) -> Value {
         let values: Vec<f64> = hits.iter().map(|(_, score)| f64::from(*score)).collect();
         let hits: Vec<Value> = hits.iter().map(|(id, score)| json!({"id": id, "score": score})).collect();
@@ -156,7 +187,7 @@ prop_compose! {
             .into_iter()
             .map(|(key, (n, quoted, label))| json!([key, if quoted { json!(n.to_string()) } else { json!(n) }, label]))
             .collect();
-        let mut answer = json!({"hits": hits, "value": value, "facets": facets, "values": values});
+        let mut answer = json!({"hits": hits, "value": value, "facets": facets, "values": values, "cut": cut, "total": total});
         match presence {
             0 => {}
             1 => answer["some"] = json!({"rows": null, "nested": null}),
@@ -193,6 +224,7 @@ proptest! {
         }
         for spec in all_specs() {
             prop_assert_eq!(merge(&spec, &pieces), merge(&spec, &shuffled), "{:?}", spec);
+            prop_assert_eq!(gathered(&spec, &pieces).warnings(), gathered(&spec, &shuffled).warnings(), "{:?}", spec);
         }
     }
 
@@ -210,6 +242,9 @@ proptest! {
                 }
             }
             prop_assert_eq!(merge_in_tree(&spec, &pieces, cut), merge(&spec, &pieces), "{:?}", spec);
+            let (root, mut warnings) = tree(&spec, &pieces, cut);
+            warnings.extend(root.warnings());
+            prop_assert_eq!(codes(&warnings), codes(&gathered(&spec, &pieces).warnings()), "{:?}", spec);
         }
     }
 
@@ -233,6 +268,7 @@ proptest! {
             for piece in &taken {
                 again.push(piece.clone()).unwrap();
             }
+            prop_assert_eq!(merging.warnings(), again.warnings(), "{:?}", spec);
             prop_assert_eq!(finish(merging), finish(again), "{:?}", spec);
         }
     }
@@ -440,7 +476,38 @@ fn bad_definitions_are_rejected_by_name() {
             json!("sort"),
             "unknown variant `sort`, expected one of `concat`",
         ),
-        (json!("sum"), "missing field `pointer`"),
+        (json!("top_k"), "missing field `score`"),
+        (json!("histogram"), "missing field `bounds`"),
+        (
+            json!({"sum":"/value"}),
+            r#"options such as {"pointer":"/value"}"#,
+        ),
+        (
+            json!({"concat":"/rows"}),
+            r#"options such as {"pointer":"/items"}"#,
+        ),
+        (json!({"any":{"pointer":"/cut"}}), "use max"),
+        (json!("avg"), "a sum and a count"),
+        (json!({"sum":{"pointer":"total"}}), r#"or "/total","#),
+        (json!({"sum":{"pointer":"a.b"}}), r#"or "/a/b","#),
+        (
+            json!({"sum":{"pointer":"$.rows[0].n"}}),
+            r#"or "/rows/0/n","#,
+        ),
+        (json!({"ignore":["/a"]}), "beside a merger"),
+        (
+            json!({"each":["first", {"ignore":vec!["/a"; 65]}]}),
+            "at most 64",
+        ),
+        (json!({"count":{"of":"/a","answers":true}}), "count.answers"),
+        (
+            json!({"concat":{"header":true,"separator":""}}),
+            "concat.header",
+        ),
+        (
+            json!({"each":[{"concat":{"pointer":"/a"}},{"count":{"pointer":"/a"}}]}),
+            r#"at "of""#,
+        ),
         (json!({}), "expected enum"),
         (json!(3), "expected a merger"),
         (json!({"sum":{"pointer":"value"}}), "JSON pointer"),
