@@ -48,6 +48,7 @@ async fn check(mut server: impl Server) {
     tokio::join!(
         group.survives_failures_of_candidates(&server),
         the_commands_work(&host, &variables),
+        exec_gives_up_only_for_a_leader_that_lives(&host, &variables),
         run_starts_an_application_with_a_sidecar(&host, &variables),
         bounded(an_early_renewal_is_no_write(&host, &server)),
         bounded(the_doctor_examines_the_store(&host, &server)),
@@ -423,6 +424,21 @@ async fn the_commands_work(host: &Host, variables: &[(String, String)]) {
     election("revoke job", 0).await;
     assert_eq!(bounded(exec.wait()).await.unwrap().code(), Some(75));
     election(&format!("check job {token}"), 1).await;
+}
+
+/// A store shows a dead leader for as long as no candidate has waited for its lease.
+async fn exec_gives_up_only_for_a_leader_that_lives(host: &Host, variables: &[(String, String)]) {
+    let exec = |options: &str| host.quorate(variables, &format!("election exec cron {options}"));
+    let tick = async || {
+        let mut tick = host.spawn(&mut exec("--ttl 5s --wait 0s -- true"), "tick");
+        bounded(tick.wait()).await.unwrap().code()
+    };
+    let mut command = exec("--ttl 5s -- sh -c");
+    let mut leader = host.spawn(command.args([APPLICATION, "cron"]), "cron");
+    environment(&host.path("cron")).await;
+    assert_eq!(tick().await, Some(73));
+    leader.kill().await.unwrap();
+    assert_eq!(tick().await, Some(0));
 }
 
 /// The Python package renews each second, whatever its TTL is.

@@ -55,8 +55,8 @@ and ELECTION_FENCING_TOKEN; send the token with everything that it writes. To st
 later SIGKILL, always before another candidate can be elected. After `quorate election revoke`, it receives both at once. If \
 leadership is lost or transferred, this process campaigns again, and starts the command anew.
 
-For cron, --hold must exceed the difference between the clocks, and be shorter than the time between two ticks. A tick is lost if \
-its host fails. `quorate schedule` is better if a run must be retried, or must wait until a host is available.
+For cron, set QUORATE_SERVERS or QUORATE_STORE in the crontab. --hold must exceed the difference between the clocks, and be shorter \
+than the time between two ticks. A tick is lost if its host fails. `quorate schedule` is better if a run must be retried, or must wait until a host is available.
 
 Exit codes:
   that of the command, or 128 plus the signal that ended it

@@ -1,6 +1,11 @@
 //! Tests `quorate election` with a real server: its output, and that `exec` runs its command only while leading, even
 //! if a process is paused or killed.
 
+mod jobs;
+mod script;
+mod stops;
+mod terminal;
+
 use crate::support::{Dev, TIMEOUT, expect_exit, quorate, text, wait_for};
 use quorate_core::clock;
 use quorate_core::runtime::healthcheck;
