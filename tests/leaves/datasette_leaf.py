@@ -15,6 +15,11 @@ NEWEST, SUMMARY, TABLE = "/shop/newest.json", "/shop/summary.json", "/shop/items
 COLUMNS = ["id", "name", "price", "added", "color", "text"]
 
 
+def query(sql: str) -> Request:
+    """Returns a request whose response is an array with an object for each row."""
+    return Request("/shop.json", {"sql": sql, "_shape": "array"})
+
+
 class Datasette(Leaf):
     example = ROOT / "examples/datasette"
     dropped = ("/next", "/next_url", "/facet_results/color/toggle_url", "/facet_results/color/results/*/toggle_url")
@@ -35,6 +40,12 @@ class Datasette(Leaf):
         Request(TABLE, {"_col": "price"}),
         Request(TABLE, {"_facet": "name"}),
         Request(TABLE, {"_where": "price > (select avg(price) from items)"}),
+    )
+    guesses = (
+        ({"sum": {"pointer": "/0/n"}}, query("select sum(id) as n from items where price > 20")),
+        # Two shards have no such row, so their sum is null and their array is empty.
+        ({"sum": {"pointer": "/0/n"}}, query("select sum(id) as n from items where id = 5")),
+        ("concat", query("select id, name from items where id = 5")),
     )
 
     def start(self, items: list[Item]) -> None:

@@ -124,6 +124,13 @@ class Comparison:
                 output = self.check(self.serve(f"wrong-{fanout}", {fanout: definition}), fanout, 1)
                 assert f"/{self.kind.elements}" in output, output
 
+    def guessed_mergers_are_right(self) -> None:
+        [example, *_] = self.definitions(self.shards).values()
+        for number, (merge, request) in enumerate(self.kind.guesses):
+            definition = {"shards": example["shards"], "timeout_ms": example["timeout_ms"], "merge": merge}
+            definition["routes"] = [{"path": request.path, "methods": [request.method]}]
+            self.compare(self.serve(f"guess-{number}", {"guess": definition}), request)
+
     def count(self, counter: str, replica: Leaf) -> int:
         """Returns a counter of the root for a replica of the first shard, over all fan-outs."""
         shards = [self.root.api(f"GET /v1/fanouts/{fanout}/targets")["shards"][0] for fanout in self.definitions([])]
@@ -148,6 +155,9 @@ class Comparison:
             yield f"{len(requests)} requests and all pages are equal through {name}"
         self.the_command_finds_a_wrong_definition()
         yield "quorate scatter check accepts the example, and rejects a wrong definition"
+        if self.kind.guesses:
+            self.guessed_mergers_are_right()
+            yield "mergers with few options are right"
         self.a_killed_replica_changes_nothing(requests)
         self.pages_have_each_item_once(self.root)
         yield "the requests and pages are equal while a replica is killed"

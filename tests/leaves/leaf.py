@@ -37,6 +37,8 @@ class Leaf(ABC):
     mistakes: Sequence[Request]
     # Requests that the root cannot answer correctly.
     refused: Sequence[Request]
+    # The mergers that a newcomer would guess, each with a request for which it is right.
+    guesses: Sequence[tuple[object, Request]] = ()
 
     def __init__(self, stack: ExitStack, directory: Path, items: list[Item]) -> None:
         directory.mkdir()

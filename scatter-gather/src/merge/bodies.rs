@@ -3,7 +3,8 @@
 //! JSON arrays become one array, and other JSON values become lines. CSV keeps one header. Where the type does not say how to join
 //! the bodies, their bytes follow each other, and a warning names the option that decides it.
 
-use super::kind::{Kind, is_number};
+use super::kind::{self, Kind, is_number};
+use super::response::Node;
 use super::{Merged, json};
 use crate::Warning;
 use bytes::Bytes;
@@ -100,12 +101,7 @@ pub(super) fn join(bodies: &[&Body], header: Option<bool>) -> Joined {
         lines if ["ndjson", "jsonl"].iter().any(|name| lines.contains(name)) => {
             join_lines(&filled, Some(false))
         }
-        "text/plain" if filled[..filled.len() - 1].iter().all(|body| ends_line(&body.bytes)) => {
-            join_lines(&filled, header)
-        }
-        "text/plain" => verbatim(bodies).warn(
-            r#"a text ends without a line break, so the next one continues its last line: add "separator":"\n" to concat, or "separator":"" to confirm it"#,
-        ),
+        "text/plain" => join_texts(&filled, header),
         "" | "application/octet-stream" => verbatim(bodies),
         other => cannot_join(bodies, other),
     }
@@ -176,9 +172,45 @@ fn join_documents(bodies: &[&Body]) -> Joined {
     }
     let mut joined = Joined::new(bodies, bytes);
     joined.final_type = Some(JSON_LINES);
-    joined.warn(
-        r#"the answers are not arrays, so the result has one on each line: name their array, as in {"concat":{"pointer":"/items"}}, or add "separator":"\n" to confirm it"#,
+    let first = Node::new(json::text(&bodies[0].bytes).unwrap_or_default());
+    let arrays = kind::places_of(&first, Kind::Array);
+    let remedy = match arrays.first() {
+        Some(array) => format!(r#"name their array, as in {{"concat":{{"pointer":{array}}}}}"#),
+        None => "use another merger".to_owned(),
+    };
+    joined.warn(format!(
+        r#"not all answers are arrays, so the result has one on each line: {remedy}, or add "separator":"\n" to confirm it"#
+    ))
+}
+
+/// Joins bodies of the type `text/plain`, which some servers also give to JSON lines and CSV.
+fn join_texts(bodies: &[&Body], header: Option<bool>) -> Joined {
+    if bodies
+        .iter()
+        .all(|body| is_json_line(first_line(&body.bytes)))
+    {
+        return join_lines(bodies, Some(false));
+    }
+    let first = first_line(&bodies[0].bytes);
+    let is_csv = first.ends_with(b"\r\n") && first.contains(&b',') && looks_like_header(first);
+    if is_csv && bodies.iter().all(|body| first_line(&body.bytes) == first) {
+        return join_lines(bodies, header.or(Some(true)));
+    }
+    if bodies
+        .iter()
+        .rev()
+        .skip(1)
+        .all(|body| ends_line(&body.bytes))
+    {
+        return join_lines(bodies, header);
+    }
+    verbatim(bodies).warn(
+        r#"a text ends without a line break, so the next one continues its last line: add "separator":"\n" to concat, or "separator":"" to confirm it"#,
     )
+}
+
+fn is_json_line(line: &[u8]) -> bool {
+    matches!(line, [b'{' | b'[', ..]) && json::value(None, line).is_some()
 }
 
 /// Joins the lines of texts. `header` says whether each starts with one, if that is known.

@@ -47,36 +47,45 @@ impl Dropped {
             .collect();
         members.sort_by_key(|(_, kind)| **kind);
         let (first, kind) = *members.first()?;
-        let (last, _) = *members.last()?;
-        let mut named = show(first).to_owned();
-        for (pointer, _) in &members[1..] {
-            if named.len() + pointer.len() > NAMED_BYTES_MAX {
-                named.push_str(" and others");
+        let mut named = Vec::new();
+        // The example for `ignore` has no flags, which should be merged.
+        let mut harmless = Vec::new();
+        let mut bytes = 0;
+        for (pointer, kind) in &members {
+            bytes += pointer.len() + ", ".len();
+            if bytes > NAMED_BYTES_MAX {
+                named.push("and others");
                 break;
             }
-            named.push_str(", ");
-            named.push_str(show(pointer));
+            named.push(show(pointer));
+            if **kind != Kind::Flag {
+                harmless.push(json::quoted(pointer));
+            }
         }
-        let detail = format!(
-            r#"{}, or list what may be lost in "each", as in {{"ignore":[{}]}}"#,
-            describe(&named, first, *kind),
-            json::quoted(last)
-        );
+        let mut detail = describe(&named.join(", "), first, *kind);
+        if !harmless.is_empty() {
+            let harmless = harmless.join(",");
+            detail = format!(
+                r#"{detail}, or list what may be lost in "each", as in {{"ignore":[{harmless}]}}"#
+            );
+        }
         Some(Warning::new("dropped_members", detail))
     }
 }
 
-/// Returns the definition of the usual merger for a member of this kind.
+/// Returns the definition of the usual merger for a member of this kind, and when it is right.
 pub(super) fn merger_for(pointer: &str, kind: Kind) -> Option<String> {
-    let name = match kind {
-        Kind::Flag => "max",
-        Kind::Array => "concat",
-        Kind::Number => "sum",
-        Kind::Object => "group_by",
+    let (name, purpose) = match kind {
+        Kind::Flag => ("max", "a flag"),
+        Kind::Array => ("concat", "a list"),
+        Kind::Number => ("sum", "a count"),
+        Kind::Object => ("group_by", "an object of counts"),
         Kind::Text | Kind::Null => return None,
     };
     let pointer = json::quoted(pointer);
-    Some(format!(r#"{{"{name}":{{"pointer":{pointer}}}}}"#))
+    Some(format!(
+        r#"{{"{name}":{{"pointer":{pointer}}}}} for {purpose}"#
+    ))
 }
 
 /// Returns the start of a long pointer.

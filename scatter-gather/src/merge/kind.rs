@@ -100,7 +100,7 @@ pub(super) fn require<'a>(
 }
 
 /// Returns the quoted pointers to some values of this kind, the outer ones first. Of an array, only the first element is searched.
-fn places_of(root: &Node<'_>, wanted: Kind) -> Vec<String> {
+pub(super) fn places_of(root: &Node<'_>, wanted: Kind) -> Vec<String> {
     let mut places = Vec::new();
     let mut waiting = VecDeque::from([(String::new(), root)]);
     let mut searched = 0;

@@ -69,7 +69,7 @@ struct Members<'a> {
 }
 
 impl<'a> Node<'a> {
-    fn new(text: &'a str) -> Self {
+    pub(super) fn new(text: &'a str) -> Self {
         Self {
             text,
             members: OnceCell::new(),

@@ -17,8 +17,17 @@ use std::collections::BTreeMap;
 
 /// The number of bytes at the start of a value that are hashed. Values with the same start and length count as equal.
 const HASHED_BYTES_MAX: usize = 4_096;
-/// The flags that only repeat the status of the response.
-const SUCCESS_FLAGS: [&str; 2] = ["ok", "success"];
+/// Parts of the names of flags by which a server says that its response is not whole. All leaves can agree on such a flag.
+const CUT_WORDS: [&str; 8] = [
+    "trunc",
+    "more",
+    "next",
+    "partial",
+    "incomplete",
+    "exceed",
+    "timed",
+    "terminated",
+];
 
 /// What the leaves have sent at one pointer.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -69,9 +78,11 @@ impl Unmerged {
 
     fn is_lost(&self, pointer: &str, sighting: &Sighting) -> bool {
         let name = pointer.rsplit('/').next().unwrap_or_default();
-        let is_raised = sighting.hash == Some(hash_of("true")) && !SUCCESS_FLAGS.contains(&name);
+        let name = name.to_ascii_lowercase();
+        let is_true = sighting.hash == Some(hash_of("true"));
+        let is_cut = is_true && CUT_WORDS.iter().any(|word| name.contains(word));
         let is_disputed = sighting.hash.is_none() || sighting.leaves < self.sightings.leaves;
-        (self.keeps_others || is_raised || is_disputed)
+        (self.keeps_others || is_cut || is_disputed)
             && !pointer.parse().is_ok_and(|parsed| self.fold.keeps(&parsed))
     }
 }

@@ -223,8 +223,9 @@ proptest! {
             shuffled.swap(i, usize::try_from(state >> 33).unwrap() % (i + 1));
         }
         for spec in all_specs() {
-            prop_assert_eq!(merge(&spec, &pieces), merge(&spec, &shuffled), "{:?}", spec);
-            prop_assert_eq!(gathered(&spec, &pieces).warnings(), gathered(&spec, &shuffled).warnings(), "{:?}", spec);
+            let [ordered, shuffled] = [&pieces, &shuffled].map(|pieces| gathered(&spec, pieces));
+            prop_assert_eq!(ordered.warnings(), shuffled.warnings(), "{:?}", spec);
+            prop_assert_eq!(finish(ordered), finish(shuffled), "{:?}", spec);
         }
     }
 
@@ -241,10 +242,11 @@ proptest! {
                     piece.body = answer.to_string().into();
                 }
             }
-            prop_assert_eq!(merge_in_tree(&spec, &pieces, cut), merge(&spec, &pieces), "{:?}", spec);
+            let flat = gathered(&spec, &pieces);
             let (root, mut warnings) = tree(&spec, &pieces, cut);
             warnings.extend(root.warnings());
-            prop_assert_eq!(codes(&warnings), codes(&gathered(&spec, &pieces).warnings()), "{:?}", spec);
+            prop_assert_eq!(codes(&warnings), codes(&flat.warnings()), "{:?}", spec);
+            prop_assert_eq!(finish(root), finish(flat), "{:?}", spec);
         }
     }
 

@@ -174,7 +174,7 @@ fn objects_with_a_list() {
         (r#""concat""#, &[r#"{"items":[3]}"#, ""], Right(r#"{"items":[3]}"#)),
     ]);
     check(JSON, JSON_LINES, &[
-        (r#""concat""#, objects, Warned("{\"items\":[1,2]}\n{\"items\":[3]}\n", r#"{"concat":{"pointer":"#)),
+        (r#""concat""#, objects, Warned("{\"items\":[1,2]}\n{\"items\":[3]}\n", r#"{"concat":{"pointer":"/items"}}"#)),
         (r#""concat""#, &["4", "2"], Warned("4\n2\n", "one on each line")),
         (r#"{"concat":{"separator":"\n"}}"#, &["{}", "[1]"], Right("{}\n[1]")),
     ]);
@@ -211,12 +211,12 @@ fn count_counts_the_elements_if_any_shard_has_a_list() {
 fn flags_and_other_members() {
     let cut: &[&str] = &[r#"{"ok":true,"rows":[1],"cut":false,"ms":1}"#, r#"{"ok":true,"rows":[2],"cut":true,"ms":2}"#];
     let concat = r#"{"concat":{"pointer":"/rows"}}"#;
-    let advice = r#"lacks /cut, /ms: add mergers in "each", such as {"max":{"pointer":"/cut"}}, or list what may be lost in "each", as in {"ignore":["/ms"]}"#;
+    let advice = r#"lacks /cut, /ms: add mergers in "each", such as {"max":{"pointer":"/cut"}} for a flag, or list what may be lost in "each", as in {"ignore":["/ms"]}"#;
     let groups: &[&str] = &[r#"[{"k":1,"n":1,"url":"a"}]"#, r#"[{"k":1,"n":1,"url":"b"}]"#];
     check(JSON, JSON, &[
         (concat, cut, Warned(r#"{"rows":[1,2]}"#, advice)),
         (concat, &[r#"{"rows":[1],"next":"x"}"#, r#"{"rows":[2]}"#], Warned(r#"{"rows":[1,2]}"#, "lacks /next")),
-        (concat, &[r#"{"rows":[1],"cut":true}"#, r#"{"rows":[2],"cut":true}"#], Warned(r#"{"rows":[1,2]}"#, "lacks /cut")),
+        (concat, &[r#"{"rows":[1],"hasMore":true}"#, r#"{"rows":[2],"hasMore":true}"#], Warned(r#"{"rows":[1,2]}"#, "lacks /hasMore")),
         (concat, &[r#"{"rows":[1],"ok":true,"cut":false}"#, "", r#"{"rows":[2],"ok":true,"cut":false}"#], Right(r#"{"rows":[1,2]}"#)),
         (r#"{"each":[{"concat":{"pointer":"/rows"}},"first"]}"#, cut, Warned(r#"{"ok":true,"rows":[1,2]}"#, advice)),
         (r#"{"each":[{"concat":{"pointer":"/rows"}},{"max":{"pointer":"/cut"}},{"ignore":["/ms"]},"first"]}"#, cut, Right(r#"{"cut":true,"ok":true,"rows":[1,2]}"#)),
@@ -254,7 +254,9 @@ fn lines_and_other_formats() {
         (concat, &["a\n", "b"], Right("a\nb")),
         (concat, &["a", "b"], Warned("ab", r#"add "separator":"\n""#)),
         (r#"{"concat":{"separator":"\n"}}"#, &["a", "b"], Right("a\nb")),
-        // Datasette labels CSV as text.
+        // Datasette labels JSON lines and CSV as text.
+        (concat, &["{}\n{}", "{}"], Right("{}\n{}\n{}")),
+        (concat, &["id,n\r\n1,1\r\n", "id,n\r\n2,2\r\n"], Right("id,n\r\n1,1\r\n2,2\r\n")),
         (concat, &["n\r\n1\r\n", "n\r\n2\r\n"], Warned("n\r\n1\r\nn\r\n2\r\n", r#""header":true"#)),
         (r#"{"concat":{"header":true}}"#, &["n\r\n1\r\n", "n\r\n2\r\n"], Right("n\r\n1\r\n2\r\n")),
     ]);

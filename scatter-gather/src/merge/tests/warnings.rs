@@ -81,6 +81,6 @@ fn a_warning_is_short_and_names_flags_first() {
         warning.detail.starts_with("the result lacks /B, "),
         "{warning}"
     );
-    assert!(warning.detail.len() <= 700, "{warning}");
+    assert!(warning.detail.len() <= 1_024, "{warning}");
     assert_eq!(text(&finish(merging).unwrap()), r#"{"zz":3}"#);
 }
