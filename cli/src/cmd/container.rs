@@ -41,7 +41,8 @@ impl Pattern {
 
 SIGTERM starts a graceful shutdown that exits 0 within the grace period. A second SIGTERM exits at once. The file of
 fan-outs is reloaded on change; a file with an error is logged and changes nothing. Without a file, PUT
-/v1/fanouts/NAME defines fan-outs.")]
+/v1/fanouts/NAME defines fan-outs until the root stops; it does not use --data-dir. `quorate scatter --help` shows a
+definition.")]
 pub(crate) struct Serve {
     /// The service to provide
     #[arg(value_enum)]

@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Start a server on this host for trying things, in memory
 ///
-/// One process serves the work queue at --listen, leader election, and a root of scatter/gather. With --data-dir, queues
-/// and elections survive a restart; fan-outs do so only in --fanouts-file. Listeners without authentication cause warnings
-/// instead of errors, so do not use this command where others can reach it.
+/// One process serves the work queue at --listen, leader election, and a root of scatter/gather. With --data-dir, queues,
+/// elections and fan-outs survive a restart. Listeners without authentication cause warnings instead of errors, so do not
+/// use this command where others can reach it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quorate dev

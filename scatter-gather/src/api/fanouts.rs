@@ -107,7 +107,10 @@ async fn put(
     Path(fanout): Path<Name>,
     Json(spec): Json<FanoutSpec>,
 ) -> Result<View, Error> {
-    let put = || api.root.put(&fanout, spec, Origin::Api);
+    let put = move |api: &Api, name: &Name| match &api.stored {
+        Some(stored) => stored.put(&api.root, name, spec),
+        None => api.root.put(name, spec, Origin::Api),
+    };
     let fanout = api.define(&caller, "put_fanout", &fanout, put).await?;
     Ok(View::from(&*fanout))
 }
@@ -122,7 +125,10 @@ async fn delete(
     QueryCaller(caller): QueryCaller,
     Path(fanout): Path<Name>,
 ) -> Result<StatusCode, Error> {
-    let delete = || api.root.delete(&fanout, Origin::Api);
+    let delete = |api: &Api, name: &Name| match &api.stored {
+        Some(stored) => stored.delete(&api.root, name),
+        None => api.root.delete(name, Origin::Api),
+    };
     api.define(&caller, "delete_fanout", &fanout, delete)
         .await?;
     Ok(StatusCode::NO_CONTENT)
@@ -157,15 +163,24 @@ impl Api {
 
     /// Changes a definition. This needs a role for all names, because a definition can name the leaves of another fan-out, and
     /// take over its requests with a more specific route.
-    async fn define<T>(
+    async fn define<T: Send + 'static>(
         &self,
         caller: &RequestContext,
         operation: &str,
         name: &Name,
-        change: impl FnOnce() -> Result<T, Error>,
+        change: impl FnOnce(&Self, &Name) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         caller.require(operation, Role::Admin, Scope::All)?;
-        let change = async { self.check_definable().and_then(|()| change()) };
+        let change = async {
+            self.check_definable()?;
+            if self.stored.is_none() {
+                return change(self, name);
+            }
+            // The change waits for the disk, and must finish even if its client disconnects.
+            let (api, name) = (self.clone(), name.clone());
+            let changed = tokio::task::spawn_blocking(move || change(&api, &name)).await;
+            changed.map_err(|error| Error::internal(error.to_string()))?
+        };
         caller.audited(operation, Role::Admin, name, change).await
     }
 

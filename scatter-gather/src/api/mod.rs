@@ -10,6 +10,7 @@ mod gate;
 pub mod grpc;
 mod query;
 pub(crate) mod schema;
+pub(crate) mod stored;
 mod tied;
 
 pub use gate::gate_router;
@@ -20,6 +21,7 @@ use axum::routing::any;
 use quorate_core::error::Error;
 use quorate_core::runtime::api::openapi_json;
 use std::sync::Arc;
+use stored::StoredFanouts;
 use utoipa::OpenApi as _;
 use utoipa_axum::router::OpenApiRouter;
 
@@ -29,6 +31,8 @@ pub struct Api {
     root: Arc<Root>,
     /// Whether definitions may be changed here.
     definable: bool,
+    /// Where such changes are stored, if they survive a restart.
+    stored: Option<Arc<StoredFanouts>>,
 }
 
 /// The head of the OpenAPI document.
@@ -49,7 +53,17 @@ struct Head;
 impl Api {
     /// Returns the API of a root. `definable` is whether it can change definitions.
     pub fn new(root: Arc<Root>, definable: bool) -> Self {
-        Self { root, definable }
+        Self {
+            root,
+            definable,
+            stored: None,
+        }
+    }
+
+    /// Stores each change of a definition before the response.
+    pub(crate) fn storing(mut self, stored: StoredFanouts) -> Self {
+        self.stored = Some(Arc::new(stored));
+        self
     }
 
     /// Returns all routes. The container runtime adds `/v1/info`, `/v1/wait`, `grpc.health.v1` and the fallbacks.

@@ -9,6 +9,7 @@
 //! replicas = ["http://leaf-0a:8080", "http://leaf-0b:8080"]
 //! ```
 
+use crate::api::stored::FANOUTS_FILE_BYTES_MAX;
 use crate::definition::{FANOUTS_MAX, FanoutSpec};
 use quorate_core::encoding::BYTE_ORDER_MARK;
 use quorate_core::files;
@@ -18,9 +19,6 @@ use quorate_core::types::Name;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::Path;
-
-/// The largest file in bytes.
-const BYTES_MAX: u64 = 16 << 20;
 
 /// The content of a file.
 pub(super) struct Loaded {
@@ -33,7 +31,7 @@ pub(super) struct Loaded {
 /// Reads a file and checks the definitions. This blocks the thread.
 pub(super) fn load(path: &Path) -> Result<Loaded, String> {
     let refuse = |problem: String| format!("{}: {problem}", path.display());
-    let text = files::read_strictly(path, BYTES_MAX)?;
+    let text = files::read_strictly(path, FANOUTS_FILE_BYTES_MAX)?;
     let toml = path
         .extension()
         .is_some_and(|ending| ending.eq_ignore_ascii_case("toml"));

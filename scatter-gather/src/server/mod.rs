@@ -10,6 +10,7 @@ mod watch;
 pub use gate::gate;
 pub use root::root;
 
+use crate::api::stored::StoredFanouts;
 use futures::future::BoxFuture;
 use quorate_core::runtime::{
     Failure, Pattern, ProcessRole, Program, Role, StartContext, StartedService,
@@ -50,10 +51,17 @@ fn start_sidecar(starting: StartContext) -> BoxFuture<'static, Result<StartedSer
 
 fn greeting(starting: &StartContext) -> String {
     let api = starting.api;
+    let storage = match &starting.settings.data_dir {
+        Some(dir) => format!("are kept in {}", StoredFanouts::path_in(dir).display()),
+        None => "are lost at a restart, unless you add --data-dir".to_owned(),
+    };
     format!(
         "scatter/gather is ready
 
   API      http://{api}      PUT /v1/fanouts/NAME defines a fan-out
-  browser  http://{api}/ui"
+  browser  http://{api}/ui
+
+  Fan-outs that you define with PUT {storage}.
+  `quorate scatter --help` shows a definition."
     )
 }
