@@ -106,10 +106,14 @@ fn the_command_reads_the_input_only_with_stdin_and_otherwise_there_is_a_warning(
         (String::new(), false)
     );
 
-    // The data of a pipe arrives while the command runs.
+    // The data of a pipe arrives after the command has ended, or while it runs.
     let (reader, mut writer) = std::io::pipe().unwrap();
+    let early = reader.try_clone().unwrap();
+    let mut job = Script::with_input(&dev, "one", "e", "cat", early.into());
+    job.exits_with(0);
+    job.logs("the standard input is an open pipe");
     let job = Script::with_input(&dev, "one", "e", "await never", reader.into());
-    job.logs("without the input");
+    job.logs("elected");
     assert!(!job.log().contains("the standard input has data"));
     writer.write_all(b"late").unwrap();
     job.logs("the standard input has data");

@@ -42,10 +42,20 @@ impl Input {
         }
     }
 
-    /// Returns an addition to the log line of the start, if input may still arrive. That is no reason for a warning, because
-    /// programs such as ssh always provide a pipe.
+    /// Warns at the end of the command, also if data may still arrive, as from a slow program before this one in a pipeline.
+    pub(super) fn warn_if_unfinished(&mut self) {
+        self.warn_if_unread();
+        if !self.is_passed && !self.has_warned && is_open_pipe() {
+            self.has_warned = true;
+            tracing::warn!(
+                "the standard input is an open pipe, which the command did not get; add --stdin to pass it on, or < /dev/null"
+            );
+        }
+    }
+
+    /// Returns an addition to the log line of the start, if the user may expect to type.
     pub(super) fn note(&self) -> &'static str {
-        if !self.is_passed && (stdin().is_terminal() || is_open_pipe()) {
+        if !self.is_passed && stdin().is_terminal() {
             " without the input, which --stdin passes on"
         } else {
             ""

@@ -106,7 +106,7 @@ impl<'a> Leading<'a> {
     /// Runs the command while leading. When this returns, none of its processes is left. It fails if the supervisor is killed.
     pub(super) async fn finish(mut self) -> io::Result<CommandEnd> {
         let exit = self.watch().await;
-        self.surroundings.input.warn_if_unread();
+        self.surroundings.input.warn_if_unfinished();
         let terminal = &mut self.surroundings.terminal;
         let had_terminal = terminal.is_lent();
         if !matches!(exit, Ok(Exit::Code(_))) {
