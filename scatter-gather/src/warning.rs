@@ -28,7 +28,7 @@ const DETAIL_BYTES_MAX: usize = 1 << 10;
 const ELLIPSIS: &str = "...";
 
 /// A reason why an answer or a definition may not be what its caller expects.
-#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema), schema(as = FanoutWarning))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Warning {

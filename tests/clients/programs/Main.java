@@ -53,7 +53,7 @@ public class Main {
             .timeoutMs(60_000L)
             .request(new scatter.model.RequestSpec().method("GET"));
         new scatter.api.FanoutsApi(client).put("f", spec);
-        var answer = (Map<?, ?>) new scatter.api.QueryApi(client).query("f", null, null, null, null, Map.of());
+        var answer = (Map<?, ?>) new scatter.api.QueryApi(client).query("f", null, null, null, null, null, Map.of());
         expect(((Map<?, ?>) answer.get("result")).get("pattern"), "scatter-gather");
     }
 }
