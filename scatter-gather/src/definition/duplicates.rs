@@ -5,7 +5,6 @@ use crate::Warning;
 use crate::pool::LeafUrl;
 use crate::warning::quoted_names;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
 
 /// A URL that is a replica of several shards.
 #[derive(Debug)]
@@ -40,7 +39,7 @@ impl FanoutSpec {
         for (position, shard) in self.shards.iter().enumerate() {
             let sources = shard.replicas.iter();
             for source in sources.filter_map(|text| ReplicaSource::parse(text).ok()) {
-                let shards = shards_by_url.entry(normalized(&source.url)).or_default();
+                let shards = shards_by_url.entry(source.url.normalized()).or_default();
                 if shards.last() != Some(&position) {
                     shards.push(position);
                 }
@@ -60,15 +59,4 @@ impl FanoutSpec {
         self.leaves == LeafKind::Grpc
             || templates.any(|template| template.has_shard() || has_ranges && template.has_range())
     }
-}
-
-/// Returns one spelling of the host. [`LeafUrl`] has already normalized the case, the default port and the final slash.
-fn normalized(url: &LeafUrl) -> LeafUrl {
-    let name = url.host().trim_end_matches('.');
-    let host = match name.parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().to_string(),
-        Err(_) if name == "localhost" => Ipv4Addr::LOCALHOST.to_string(),
-        Err(_) => name.to_owned(),
-    };
-    url.at(&host, url.port())
 }

@@ -145,6 +145,18 @@ impl LeafUrl {
         }
     }
 
+    /// Returns the URL with one spelling of its host, for comparisons. `parse` has already normalized the case, the default port
+    /// and the final slash.
+    pub(crate) fn normalized(&self) -> Self {
+        let name = self.host.trim_end_matches('.');
+        let host = match name.parse::<IpAddr>() {
+            Ok(address) => address.to_canonical().to_string(),
+            Err(_) if name == "localhost" => Ipv4Addr::LOCALHOST.to_string(),
+            Err(_) => name.to_owned(),
+        };
+        self.at(&host, self.port)
+    }
+
     /// Returns the URL with another host and port.
     #[must_use]
     pub fn at(&self, host: &str, port: u16) -> Self {
