@@ -1,12 +1,17 @@
 //! Tests `quorate scatter` with a real root, two shards, and a server that has the sum of both.
 
-use crate::support::{command, expect_exit, free_address, quorate, text, until};
+use crate::support::{
+    Dev, command, expect_exit, free_address, quorate, run, send, text, until, wait_for,
+};
+use axum::Router;
+use axum::routing::post;
+use quorate_core::{Code, Error};
 use quorate_harness::{Server, clean_command};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 use tempfile::TempDir;
@@ -61,6 +66,14 @@ impl Setup {
             "shards": [{"id": "east", "replicas": [east]}, {"id": "west", "replicas": [west]}],
             "routes": [{"path": "/sum"}], "merge": {"sum": {"pointer": "/n"}},
             "policy": "deadline", "timeout_ms": 20_000,
+        }, "strict": {
+            "shards": [{"id": "east", "replicas": [east]}, {"id": "west", "replicas": [west]}],
+            "request": {"method": "GET", "path": "/?down"}, "merge": {"sum": {"pointer": "/n"}},
+            "timeout_ms": 20_000,
+        }, "fixed": {
+            "shards": [{"id": "east", "replicas": [east]}, {"id": "west%20", "replicas": [west]}],
+            "request": {"method": "GET", "path": "/"}, "merge": {"sum": {"pointer": "/n"}},
+            "timeout_ms": 20_000,
         }});
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("fanouts.json"), fanouts.to_string()).unwrap();
@@ -89,6 +102,13 @@ impl Setup {
             .current_dir(self.dir.path());
         command.env("QUORATE_SERVERS", &self.root_url);
         command
+    }
+
+    /// Returns stdout and stderr of a command that ends with `code`.
+    #[track_caller]
+    fn ends(&self, code: i32, line: &str) -> (String, String) {
+        let output = expect_exit(code, self.scatter(line));
+        (text(&output.stdout), text(&output.stderr))
     }
 
     /// Checks requests, which are both on stdin and in the file `requests`. Returns stdout, followed by stderr.
@@ -218,4 +238,191 @@ fn a_query_ends_with_a_newline_only_on_a_terminal() {
     // Reading ends with an error, because the other side is closed.
     let _ = File::from(screen).read_to_end(&mut shown);
     assert_eq!(text(&shown), "{\"n\":42}\r\n");
+}
+
+#[test]
+fn warnings_go_to_stderr_and_leave_the_result_and_the_exit_code() {
+    let setup = Setup::start();
+    let (result, errors) = setup.ends(0, "query fixed?größe=1");
+    assert_eq!(result, r#"{"n":42}"#);
+    assert!(
+        errors.starts_with("warning: ignored_parameters: "),
+        "{errors}"
+    );
+    assert_has(&errors, "größe");
+    assert_eq!(setup.ends(0, "explain fixed?größe=1").1, errors);
+    assert_eq!(setup.ends(0, "query fixed").1, "");
+
+    std::fs::write(setup.dir.path().join("requests"), "?a=1\n?a=2\n?b=1").unwrap();
+    let check = format!(
+        "check fixed requests --ignore /took --against {}",
+        setup.against
+    );
+    let (_, errors) = setup.ends(0, &check);
+    let places: Vec<&str> = errors.lines().map(|line| &line[..16]).collect();
+    assert_eq!(places, ["warning: line 1:", "warning: line 3:"], "{errors}");
+}
+
+#[test]
+fn parameters_in_another_place_get_advice() {
+    let setup = Setup::start();
+    for (code, line) in [
+        (2, "query f --query status=open"),
+        (0, "query f status=open"),
+        (0, "explain f ?status"),
+    ] {
+        assert_has(&setup.ends(code, line).1, "follow the name of the fan-out");
+    }
+    assert_eq!(setup.ends(0, r#"query f {"a":"b=c"}"#).1, "");
+}
+
+#[test]
+fn shards_are_selected_by_their_ids() {
+    let setup = Setup::start();
+    for (shards, sum) in [
+        ("--shard west%20", r#"{"n":0}"#),
+        ("--shard east --shard east", r#"{"n":42}"#),
+        ("--shard east --shard west%20", r#"{"n":42}"#),
+    ] {
+        assert_eq!(setup.ends(0, &format!("query fixed {shards}")).0, sum);
+    }
+    assert_has(&setup.ends(2, "query fixed --shard north").1, "north");
+}
+
+#[test]
+fn a_failed_request_is_explained_before_its_error() {
+    let setup = Setup::start();
+    let (table, errors) = setup.ends(75, "explain strict?status=open");
+    let west = table.lines().find(|line| line.starts_with("west "));
+    assert_has(west.unwrap_or(&table), "failed");
+    assert_has(&table, "primary");
+    let (warning, error) = errors.split_once('\n').unwrap();
+    assert!(
+        warning.starts_with("warning: ignored_parameters"),
+        "{errors}"
+    );
+    assert!(error.starts_with("quorate: "), "{errors}");
+
+    let (json, _) = setup.ends(75, "explain strict -o json");
+    let report: Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(report["code"], "insufficient_shards");
+    assert_eq!(report["shards"][1]["outcome"], "failed");
+    assert!(report["explain"]["attempts"].is_array(), "{report}");
+
+    // Like the errors of older roots, this one has no report.
+    let (table, errors) = setup.ends(1, "explain absent");
+    assert_eq!(table, "");
+    assert_has(&errors, "there is no fan-out absent");
+}
+
+/// Returns the address of the root of `quorate dev` after its start with this number, from 1.
+fn root_of(dev: &Dev, start: usize) -> SocketAddr {
+    wait_for("the greeting of the root", || {
+        let log = dev.server.log();
+        let greeting = log.split("scatter/gather is ready").nth(start)?;
+        let (_, rest) = greeting.split_once("http://")?;
+        rest.split_once(' ')?.0.parse().ok()
+    })
+}
+
+#[test]
+fn the_definition_in_the_help_gives_a_filtered_sum_also_after_a_crash() {
+    let orders = |request: &str| {
+        if request.starts_with("GET /orders.json?status=open&city=New%20York ") {
+            (200, r#"{"total":21}"#)
+        } else {
+            (200, r#"{"total":100}"#)
+        }
+    };
+    let help = text(&run(&["scatter", "--help"]).stdout);
+    let (_, rest) = help.split_once("--json '").unwrap();
+    let (definition, _) = rest.split_once('\'').unwrap();
+    let definition = definition
+        .replace("http://127.0.0.1:8001", &serve(orders).0)
+        .replace("http://127.0.0.1:8002", &serve(orders).0);
+
+    let data = tempfile::tempdir().unwrap();
+    let mut dev = Dev::start_with(&["--data-dir", data.path().to_str().unwrap()]);
+    let root = root_of(&dev, 1);
+    for (request, status) in [
+        ("PUT /v1/fanouts/sum", 200),
+        ("PUT /v1/fanouts/deleted", 200),
+        ("DELETE /v1/fanouts/deleted", 204),
+    ] {
+        assert_eq!(send(root, request, "", definition.as_bytes()).0, status);
+    }
+    dev.server.kill().unwrap();
+    dev.server.restart().unwrap();
+
+    let root = root_of(&dev, 2);
+    let mut query = command(&["scatter", "query", "sum?status=open&city=New York"]);
+    query.args(["--servers", &root.to_string()]);
+    let output = expect_exit(0, query);
+    assert_eq!(text(&output.stdout), r#"{"total":42}"#);
+    assert_eq!(text(&output.stderr), "");
+    assert_eq!(send(root, "GET /v1/fanouts/deleted", "", b"").0, 404);
+
+    // A damaged file prevents the start, so that no PUT can overwrite it.
+    dev.server.kill().unwrap();
+    let file = data.path().join("scatter-gather/fanouts.json");
+    std::fs::write(&file, "{").unwrap();
+    dev.server.restart().unwrap();
+    let exit = wait_for("the exit", || dev.server.check().err());
+    assert_has(&exit.to_string(), "exit status: 78");
+    assert_has(&dev.server.log(), "correct that file, or move it away");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), "{");
+}
+
+/// The mergers in the help are complete values of `merge`, and none is missing.
+#[test]
+fn the_mergers_in_the_help_are_valid() {
+    let help = text(&run(&["scatter", "--help"]).stdout);
+    let (_, rest) = help.split_once("Mergers:\n").unwrap();
+    let rows: Vec<&str> = rest.lines().take_while(|row| !row.is_empty()).collect();
+    let parse = |merge: &str| {
+        let shards = r#"[{"id": "a", "replicas": ["http://127.0.0.1:1"]}]"#;
+        let file = format!(r#"{{"f": {{"shards": {shards}, "merge": {merge}}}}}"#);
+        quorate_scatter_gather::server::fanouts_file::parse(&file, false)
+    };
+    for row in &rows {
+        let (_, merge) = row.split_once(": ").unwrap();
+        parse(merge).unwrap();
+    }
+    let problem = parse(r#"{"unknown": {}}"#).unwrap_err();
+    let known = problem.split('`').skip(3).step_by(2);
+    let known: Vec<&str> = known.collect();
+    assert!(known.contains(&"sum"), "{problem}");
+    for name in known {
+        let has_name = |row: &&str| row[..24].split([' ', ',']).any(|word| word == name);
+        assert!(rows.iter().any(has_name), "the help lacks {name}");
+    }
+}
+
+/// A root of 0.1.2 ignores `Quorate-Shard`, and its errors have no report.
+#[test]
+fn an_older_root_gives_its_error_but_never_the_data_of_other_shards() {
+    let headers = [
+        ("quorate-complete", "true"),
+        ("quorate-shards", "planned=2;merged=2"),
+    ];
+    let error = Error::new(Code::InsufficientShards, "0 of 2 shards answered");
+    let root = Router::new()
+        .route("/v1/fanouts/f/query", post((headers, r#"{"n":42}"#)))
+        .route("/v1/fanouts/down/query", post(error));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"));
+    let listener = listener.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    runtime.spawn(axum::serve(listener, root).into_future());
+
+    for (code, line, message) in [
+        (1, "query f --shard east", "has ignored --shard"),
+        (75, "explain down -o json", "0 of 2 shards answered"),
+    ] {
+        let mut scatter = command(&["scatter", "--servers", &address]);
+        scatter.args(line.split(' '));
+        let output = expect_exit(code, scatter);
+        assert_eq!(text(&output.stdout), "");
+        assert_has(&text(&output.stderr), message);
+    }
 }

@@ -1,30 +1,63 @@
 //! `quorate scatter`: sends requests to a fan-out, and explains and checks their results.
 
 mod check;
+mod explain;
+mod query;
+mod request;
 
-use crate::advice::Adviser;
 use crate::errors::{Failure, Outcome};
-use crate::output::{Document, Output, Render, write_out};
-use crate::rest;
-use crate::table::Table;
+use crate::output::Output;
 use clap::{Args, Subcommand};
-use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
-use http::{HeaderMap, Method};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings};
-use quorate_core::types::Name;
 use quorate_scatter_gather::pool::Reply;
-use quorate_scatter_gather::root::ENVELOPE;
-use serde::Serialize;
-use serde_json::Value;
-use std::io::{IsTerminal as _, Read as _};
+use request::Request;
+
+/// Characters that people write into filters, but that a URL cannot contain.
+const ESCAPED: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'<')
+    .add(b'>')
+    .add(b'`');
 
 /// Send a request to all shards, and merge their responses
+///
+/// A fan-out names the shards, the request that they receive, and the merger of their responses. A shard is any HTTP service.
+/// Fan-outs are defined on a root, which `quorate dev` and `quorate serve scatter-gather` start.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  quorate scatter query search '{\"q\":\"raft\"}'
-  quorate scatter explain search '{\"q\":\"raft\"}'")]
+#[command(
+    after_help = r#"Example, the sum of the open orders in two shards that respond with {"total":…}:
+  curl -i -X PUT localhost:7073/v1/fanouts/sum --json '{
+    "shards": [{"id": "eu", "replicas": ["http://127.0.0.1:8001"]},
+               {"id": "us", "replicas": ["http://127.0.0.1:8002"]}],
+    "request": {"method": "GET", "path": "/orders.json?${query}"},
+    "merge": {"sum": {"pointer": "/total"}},
+    "timeout_ms": 5000
+  }'
+  quorate scatter query 'sum?status=open'
+  quorate scatter explain 'sum?status=open'
+
+${query} passes the query parameters on; without it, the path is fixed. Without "request", each replica receives a POST with
+the body and the parameters. A request fails if a shard is missing; "policy": "deadline" accepts a partial result.
+Instead of PUT, a root can read {"NAME": DEFINITION, …} from the file of --fanouts-file.
+
+Mergers:
+  sum, min, max, count   one number: {"max": {"pointer": "/rows/0/0"}}
+  concat                 all elements: {"concat": {"pointer": "/rows"}}
+  top_k                  the best elements: {"top_k": {"pointer": "/hits", "score": "/score", "k": 10}}
+  group_by, histogram    sums for each key or bucket: {"group_by": {"pointer": "/facets"}}
+  json                   one document with the members of all: "json"
+  first, majority        one response, or that of most shards: "first"
+  each                   several mergers: {"each": [{"sum": {"pointer": "/total"}}, "first"]}
+  ignore                 what may be lost: {"each": [{"sum": {"pointer": "/n"}}, {"ignore": ["/took_ms"]}]}
+  http, grpc             a service of yours: {"http": "http://127.0.0.1:8003/merge"}
+
+"pointer" is the place of the value in each response, with a name or an index after each slash. Add "optional": true if the
+value can be absent."#
+)]
 pub(crate) struct Scatter {
     #[command(subcommand)]
     command: Command,
@@ -34,101 +67,36 @@ pub(crate) struct Scatter {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Send a body to every shard and print the merged response
+    /// Send a request to every shard and print the merged response
     ///
-    /// The response is printed to stdout without changes. The exit code is 1 if it is partial.
+    /// The response is printed to stdout without changes. The exit code is 1 if it is partial. Warnings, such as one about
+    /// parameters that no shard has received, are printed to stderr and do not change the exit code.
     #[command(after_help = "Examples:
+  quorate scatter query 'sum?status=open'
+  quorate scatter query sum --shard eu
+  quorate scatter query users --key alice
   quorate scatter query search '{\"q\":\"raft\"}'
   quorate scatter query search - < request.json
-  quorate scatter query users --key alice")]
+
+`quorate scatter --help` shows how to define a fan-out.")]
     Query(Request),
     /// Send the same request and print the result of each shard and each call
-    #[command(after_help = "Example:
-  quorate scatter explain search '{\"q\":\"raft\"}'")]
+    ///
+    /// If the request fails, the error follows the table, and the exit code is that of `quorate scatter query`.
+    #[command(after_help = "Examples:
+  quorate scatter explain 'sum?status=open'
+  quorate scatter explain search '{\"q\":\"raft\"}' -o json")]
     Explain(Request),
     Check(check::Check),
-}
-
-#[derive(Debug, Args)]
-struct Request {
-    /// The fan-out
-    fanout: Name,
-    /// The body; - reads it from stdin
-    #[arg(default_value = "")]
-    body: String,
-    /// Send the request only to the shard of this key; can be repeated
-    #[arg(long = "key", value_name = "KEY")]
-    keys: Vec<String>,
-    /// Time limit of the request
-    #[arg(long, value_name = "MS")]
-    timeout_ms: Option<u64>,
 }
 
 impl Scatter {
     pub(crate) async fn run(self, output: Output) -> Outcome {
         match self.command {
-            Command::Query(request) => {
-                let reply = request.send(&self.client, false).await?;
-                write_out(&reply.body)?;
-                // Otherwise, the prompt of the shell would follow on the same line.
-                if std::io::stdout().is_terminal()
-                    && reply.body.last().is_some_and(|last| *last != b'\n')
-                {
-                    write_out(b"\n")?;
-                }
-                if header(&reply, "quorate-complete") == "true" {
-                    return Ok(());
-                }
-                let shards = header(&reply, "quorate-shards");
-                let text = format!("the response is partial: {shards}");
-                Err(Failure::refused(text))
-            }
-            Command::Explain(request) => {
-                let reply = request.send(&self.client, true).await?;
-                let report = serde_json::from_slice(&reply.body).map_err(|error| {
-                    Failure::temporary(format!("the report is not JSON: {error}"))
-                })?;
-                output.print(&Explanation(report))
-            }
+            Command::Query(request) => query::run(&request, &self.client, output).await,
+            Command::Explain(request) => explain::run(&request, &self.client, output).await,
             Command::Check(check) => Box::pin(check.run(&self.client, output)).await,
         }
-    }
-}
-
-impl Request {
-    async fn send(self, flags: &ClientFlags, explain: bool) -> Outcome<Reply> {
-        let body = if self.body == "-" {
-            let mut bytes = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut bytes);
-            read.map_err(|error| Failure::usage(format!("cannot read stdin: {error}")))?;
-            bytes
-        } else {
-            self.body.into_bytes()
-        };
-        let (settings, server) = root_settings(flags)?;
-
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if explain {
-            headers.insert(ACCEPT, HeaderValue::from_static(ENVELOPE));
-            headers.insert("quorate-explain", HeaderValue::from_static("1"));
-        }
-        if let Some(ms) = self.timeout_ms {
-            headers.insert("quorate-deadline-ms", HeaderValue::from(ms));
-        }
-        for key in &self.keys {
-            let value = utf8_percent_encode(key, NON_ALPHANUMERIC).to_string();
-            let value = HeaderValue::try_from(value);
-            let value = value.map_err(|error| Failure::usage(format!("--key: {error}")))?;
-            headers.append("quorate-key", value);
-        }
-        let path = format!("/v1/fanouts/{}/query", self.fanout);
-        let request = (Method::POST, &*path);
-        let reply = rest::send(&settings, &server, request, headers, body.into()).await?;
-        if header(&reply, "quorate-complete").is_empty() {
-            return Err(rest::problem(&reply).into());
-        }
-        Ok(reply)
     }
 }
 
@@ -148,55 +116,8 @@ fn header<'a>(reply: &'a Reply, name: &str) -> &'a str {
     value.unwrap_or_default()
 }
 
-/// The report of one request.
-#[derive(Serialize)]
-#[serde(transparent)]
-struct Explanation(Value);
-
-impl Document for Explanation {}
-
-impl Render for Explanation {
-    fn table(&self, _: &Adviser) -> Table {
-        let text = |value: &Value| match value {
-            Value::Null => "–".to_owned(),
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let ms = |value: &Value, per_ms: f64| {
-            let ms = value
-                .as_f64()
-                .map(|time| format!("{:.1} ms", time / per_ms));
-            ms.unwrap_or_else(|| "–".to_owned())
-        };
-        let items = |value: &Value| value.as_array().cloned().unwrap_or_default();
-        let calls = items(&self.0["explain"]["attempts"]);
-        let mut table = Table::new(&[
-            "SHARD", "CALL", "REPLICA", ">SENT", ">TIME", "OUTCOME", "REASON",
-        ]);
-        for (i, shard) in items(&self.0["shards"]).iter().enumerate() {
-            let reasons = [&shard["reason"], &shard["detail"]];
-            let reasons = reasons.into_iter().filter_map(Value::as_str);
-            table.row([
-                &text(&shard["shard"]),
-                &format!("{} in total", text(&shard["attempts"])),
-                &text(&shard["replica"]),
-                &"",
-                &ms(&shard["elapsed_ms"], 1.0),
-                &text(&shard["outcome"]),
-                &reasons.collect::<Vec<_>>().join(": "),
-            ]);
-            for call in calls.iter().filter(|call| call["index"] == i) {
-                table.row([
-                    &"",
-                    &text(&call["kind"]),
-                    &text(&call["replica"]),
-                    &ms(&call["sent_us"], 1e3),
-                    &ms(&call["took_us"], 1e3),
-                    &text(&call["outcome"]),
-                    &call["detail"].as_str().unwrap_or_default(),
-                ]);
-            }
-        }
-        table
-    }
+/// Returns the warnings in the headers of a response, each as `CODE: DETAIL`.
+fn warnings(reply: &Reply) -> impl Iterator<Item = String> {
+    let values = reply.headers.get_all("quorate-warning").iter();
+    values.map(|value| percent_decode(value.as_bytes()).decode_utf8_lossy().into())
 }

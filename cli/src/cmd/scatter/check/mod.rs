@@ -25,7 +25,8 @@ use std::time::Duration;
 /// Compare the responses of the root with those of one server that has all the data
 ///
 /// Each request goes to both. The statuses must be equal, and so must the bodies: JSON by value, and others byte by byte. The
-/// exit code is 1 if a response differs or is partial, or if no request succeeds on both sides.
+/// exit code is 1 if a response differs or is partial, or if no request succeeds on both sides. Each warning of the root is
+/// printed once to stderr.
 ///
 /// A request with a path goes to that route of the fan-out, and to the same path below --against. If it has no path, or the
 /// fan-out has no routes, it is sent like `quorate scatter query`, and --against receives the method, path and body of a leaf.

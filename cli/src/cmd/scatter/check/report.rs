@@ -2,7 +2,7 @@
 
 use super::diff::{self, Diff, Difference, Ignored};
 use super::requests::Request;
-use crate::cmd::scatter::header;
+use crate::cmd::scatter::{header, warnings};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
 use quorate_core::text::count;
@@ -19,6 +19,8 @@ const MEMBERS_MAX: usize = 1_024;
 const POINTER_BYTES_MAX: usize = 200;
 /// The number of hints that are shown.
 const HINTS_MAX: usize = 5;
+/// The number of different warnings that are shown. Each request can cause its own.
+const WARNINGS_MAX: usize = 20;
 
 /// The result of a run.
 #[derive(Default, Serialize)]
@@ -36,6 +38,11 @@ pub(super) struct Report {
     /// The first error on which both sides agree.
     #[serde(skip)]
     common_error: Option<String>,
+    /// The different warnings of the root, each with the first line that has caused it.
+    #[serde(skip)]
+    warnings: Vec<(usize, String)>,
+    #[serde(skip)]
+    has_more_warnings: bool,
 }
 
 /// A request whose responses differ.
@@ -90,6 +97,7 @@ impl Report {
         against: &Reply,
         ignored: &[Ignored],
     ) {
+        self.add_warnings(request.line, root);
         let succeeded = root.status.is_success() && against.status.is_success();
         self.succeeded += usize::from(succeeded);
         // A rejection by all shards has no merged shard, but nothing is missing from it.
@@ -130,7 +138,20 @@ impl Report {
         });
     }
 
-    /// Selects the hints, and prints the report.
+    fn add_warnings(&mut self, line: usize, root: &Reply) {
+        for warning in warnings(root) {
+            if self.warnings.iter().any(|(_, known)| *known == warning) {
+                continue;
+            }
+            if self.warnings.len() < WARNINGS_MAX {
+                self.warnings.push((line, warning));
+            } else {
+                self.has_more_warnings = true;
+            }
+        }
+    }
+
+    /// Selects the hints, and prints the report and the warnings.
     pub(super) fn print(&mut self, output: Output) -> Outcome {
         let half = (self.succeeded / 2).max(1);
         let frequent = self.members.iter().filter(|(_, times)| **times > half);
@@ -138,7 +159,17 @@ impl Report {
             .take(HINTS_MAX)
             .map(|(pointer, _)| pointer.clone())
             .collect();
-        output.print_text(&self.to_string(), &*self)
+        output.print_text(&self.to_string(), &*self)?;
+
+        for (line, warning) in &self.warnings {
+            output.warn(format_args!("line {line}: {warning}"));
+        }
+        if self.has_more_warnings {
+            output.warn(format_args!(
+                "only the first {WARNINGS_MAX} different warnings are shown"
+            ));
+        }
+        Ok(())
     }
 
     /// Returns whether the check has passed. Equal errors alone, such as those for a missing key, say nothing about a definition.

@@ -1,12 +1,13 @@
 //! Reads the file of requests.
 
 use super::diff::excerpt;
+use crate::cmd::scatter::ESCAPED;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use quorate_core::encoding::{BYTE_ORDER_MARK, decode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -30,14 +31,6 @@ const RESERVED_HEADERS: [&str; 5] = [
     "host",
     "transfer-encoding",
 ];
-/// Characters that people write into filters, but that a URL cannot contain.
-const ESCAPED: &AsciiSet = &CONTROLS
-    .add(b' ')
-    .add(b'"')
-    .add(b'#')
-    .add(b'<')
-    .add(b'>')
-    .add(b'`');
 
 /// A line of the file.
 #[derive(Debug, Default)]
