@@ -234,6 +234,7 @@ impl Experiment {
             return format.print(&report, |report| deep::table(report, self.aims));
         }
         if let Some(rate) = self.steady {
+            steady::check_usage(load, rate);
             let report = crate::block_on(steady::measure(load, rate))?;
             format.print(&report, |report| steady::table(report, self.aims))?;
             return check_accounting(report.accounting);

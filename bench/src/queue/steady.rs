@@ -51,14 +51,17 @@ pub(super) struct Steady {
     pub(super) accounting: Accounting,
 }
 
-pub(super) async fn measure(options: &WorkQueue, rate: u32) -> Result<Steady> {
-    let seconds = options.seconds.unwrap_or(SECONDS);
-    let jobs = seconds * u64::from(rate);
-    if jobs > JOBS_MAX {
+pub(super) fn check_usage(options: &WorkQueue, rate: u32) {
+    if options.seconds.unwrap_or(SECONDS) * u64::from(rate) > JOBS_MAX {
         crate::usage_error(format!(
             "a run has at most {JOBS_MAX} jobs: lower --steady or --seconds"
         ));
     }
+}
+
+pub(super) async fn measure(options: &WorkQueue, rate: u32) -> Result<Steady> {
+    let seconds = options.seconds.unwrap_or(SECONDS);
+    let jobs = seconds * u64::from(rate);
     let mut nodes = options.start().await?;
     let mut load = options.new_load(options.transport(&nodes).await?, jobs);
     let refusals = Arc::clone(load.refusals.insert(Arc::default()));

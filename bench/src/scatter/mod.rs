@@ -29,7 +29,7 @@ use tail::Load;
   quorate bench scatter simulated                           The Tail at Scale, in simulated time
   quorate bench scatter tail --shards 20 --requests 20000   the same over real sockets
   quorate bench scatter tied                                tied requests, in simulated time
-  quorate bench scatter hung | overload | cancels | memory
+  quorate bench scatter overload --seconds 10               twice the capacity of the leaves
 
 Simulated results follow from the seed and are the same on every machine.")]
 pub(crate) struct Scatter {

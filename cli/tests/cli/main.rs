@@ -16,6 +16,7 @@ mod doctor;
 mod election;
 mod health;
 mod help;
+mod help_examples;
 mod logs;
 mod nodes;
 mod pipeline;
