@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
+from unittest.mock import patch
 
 from support import QUORATE, TIMEOUT, Test, api, free_addresses, is_ready, until
 from test_docs import blocks
@@ -36,8 +37,9 @@ class FanOutTest(Test):
 
         class Leaf(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                name = self.path.strip("/")
-                calls.append((name, self.headers, self.rfile.read(int(self.headers["Content-Length"] or 0))))
+                name = self.path.partition("?")[0].strip("/")
+                body = self.rfile.read(int(self.headers["Content-Length"] or 0))
+                calls.append((self.path.strip("/"), self.headers, body))
                 if name == "hang":
                     ended.wait()
                 with suppress(OSError):
@@ -102,6 +104,33 @@ class FanOutTest(Test):
         for selection, value in selections:
             self.assertEqual(add.query(**selection), Answer({"value": value}, True, []), selection)
 
+    def test_ids_select_shards(self) -> None:
+        add = self.define()
+        self.assertEqual(add.query(shard="west"), Answer({"value": 41}, True, []))
+        self.assertEqual(add.query(shard=["west", "east", "west"]).result, {"value": 42})
+        with self.assertRaisesRegex(quorate.Rejected, "north"):
+            add.query(shard="north")
+
+    def test_the_answer_of_a_root_that_ignores_the_ids_is_rejected(self) -> None:
+        add = self.define()
+        with patch.object(quorate._fanout._Selection, "headers", return_value=""):
+            self.assertRaisesRegex(quorate.QuorateError, "upgrade it", add.query, shard="west")
+
+    def test_the_leaves_receive_the_parameters(self) -> None:
+        answer = self.define().query(shard="east", params={"q": "a b&é", "id": [1, 2.5], "open": True})
+        self.assertEqual((self.calls[0][0], answer.warnings), ("1?q=a%20b%26%C3%A9&id=1&id=2.5&open=true", []))
+
+    def test_each_answer_has_its_warnings_and_the_first_of_a_kind_is_logged(self) -> None:
+        add = self.define(request={"path": "/"})
+        with self.assertLogs("quorate", "WARNING") as logs:
+            answers = [add.query(params={"status": "open"}) for _ in range(2)]
+        for answer in answers:
+            [warning] = answer.warnings
+            self.assertEqual((answer.complete, warning.code), (True, "ignored_parameters"))
+            self.assertIn("status", warning.detail)
+        [line] = logs.output
+        self.assertIn("fan-out add: ignored_parameters", line)
+
     def test_a_partial_answer_names_the_missing_shard_with_each_status(self) -> None:
         for status in (200, 206, 504):
             answer = self.define("down", policy="deadline", partial_status=status).query()
@@ -136,6 +165,14 @@ class FanOutTest(Test):
                 add.query(key="z")
             self.assertEqual([call[0] for call in self.calls], [west])
             self.calls.clear()
+
+    def test_a_query_that_a_leaf_has_executed_is_not_reported_as_unavailable(self) -> None:
+        with self.assertRaises(quorate.OutcomeUnknown) as caught:
+            self.define("fail").query()
+        self.assertNotIsInstance(caught.exception, quorate.Unavailable)
+        self.assertEqual(caught.exception.code, "insufficient_shards")
+        with self.assertRaises(quorate.InsufficientShards):
+            self.define("down").query(shard="west")
 
     def test_only_an_idempotent_query_is_repeated_after_its_response_is_lost(self) -> None:
         self.define()
@@ -175,6 +212,12 @@ class FanOutTest(Test):
             ({"key": ["a"] * 65}, "65 keys"),
             ({"key": 7}, "use a str"),
             ({"key": "a", "range": ("a", "b")}, "only one"),
+            ({"key": "a", "shard": "east"}, "both key and shard"),
+            ({"shard": []}, "0 shards"),
+            ({"shard": 0}, "a shard has the type int"),
+            ({"params": "a=1"}, "params has the type str"),
+            ({"params": {"a": None}}, "the parameter a is None"),
+            ({"params": {"a": []}}, "at least one"),
             ({"range": "am"}, "not a pair"),
             ({"deadline": 0}, "out of range"),
             ({"deadline": "1s"}, "number of seconds"),

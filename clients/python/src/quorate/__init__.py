@@ -18,7 +18,7 @@ from ._errors import (
     Retry,
     Unavailable,
 )
-from ._fanout import Answer, AsyncFanOut, FanOut, InsufficientShards, MissingShard
+from ._fanout import Answer, AnswerWarning, AsyncFanOut, FanOut, InsufficientShards, MissingShard
 from ._filter import JobFilter
 from ._guard import AsyncGuard, Guard
 from ._hooks import Enqueue, Hook
@@ -31,6 +31,7 @@ from ._worker import Worker
 
 __all__ = [
     "Answer",
+    "AnswerWarning",
     "AsyncElection",
     "AsyncFanOut",
     "AsyncGuard",
