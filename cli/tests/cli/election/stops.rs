@@ -69,6 +69,14 @@ fn each_sigkill_is_logged_with_its_option() {
         daemon.logs(&format!("{option} changes this time"));
     }
 
+    // The first process exits with 0, but the work is unfinished.
+    std::fs::remove_file(dev.path("pid")).unwrap();
+    let script = format!("trap 'exit 0' TERM; ( {DAEMON} ) & wait");
+    let mut daemon = Script::start(&dev, "old", "e --stop-grace 300ms", &script);
+    written(&dev.path("pid"));
+    daemon.signal(Signal::TERM);
+    daemon.exits_with(137);
+
     let mut daemon = start_daemon(&dev, "e --stop-grace 10m");
     daemon.signal(Signal::TERM);
     await_file(&dev, "stopping");
@@ -141,4 +149,7 @@ fn a_paused_command_is_logged_and_can_continue() {
     job.logs("the command is paused, and this process still leads");
     kill_process(written(&dev.path("pid")), Signal::CONT).unwrap();
     job.exits_with(3);
+
+    let job = Script::start(&dev, "one", "e", "sh -c 'kill -STOP $$'; exit 3");
+    job.logs("the command is paused, and this process still leads");
 }

@@ -92,6 +92,13 @@ fn a_prompt_for_a_password_works_without_options_and_after_fg() {
     shell.enter("more");
     shell.shows("then more");
 
+    // timeout(1) ignores the signal that pauses its child.
+    shell.enter("$X -- timeout 600 sh -c 'echo ready; read w < /dev/tty; echo got $w'");
+    shell.shows("ready");
+    shell.press("nested\n");
+    shell.shows("got nested");
+    shell.shows("prompt> ");
+
     shell.enter(&format!("{ask} &"));
     shell.shows("bring this job to the foreground");
     shell.enter("fg");
@@ -114,6 +121,10 @@ fn ctrl_c_ends_the_script_and_restores_the_terminal() {
     shell.shows("status 130");
 
     // Here, only exec receives the key.
+    shell.enter("bash -c '$X -- sh -c \"echo ready; exec sleep 1000\"; touch next'");
+    shell.shows("ready");
+    shell.press(CTRL_C);
+    shell.shows("prompt> ");
     let command = "sh -c \"echo ready; sleep 1000; true\"";
     shell.enter(&format!(
         "bash -c '$X --forward-signals -- {command}; touch next'"

@@ -438,6 +438,12 @@ async fn exec_gives_up_only_for_a_leader_that_lives(host: &Host, variables: &[(S
     environment(&host.path("cron")).await;
     assert_eq!(tick().await, Some(73));
     leader.kill().await.unwrap();
+    // This candidate waits for longer than its own lease, and must not take itself for another leader. It holds until a renewal.
+    let mut command = exec("--ttl 4s --candidate next --wait 0s --hold 1ms -- sh -c");
+    let mut next = host.spawn(command.args(["env > $0.new; mv $0.new $0", "next"]), "next");
+    environment(&host.path("next")).await;
+    assert_eq!(bounded(next.wait()).await.unwrap().code(), Some(0));
+    assert!(host.logs().contains("because of --hold"));
     assert_eq!(tick().await, Some(0));
 }
 

@@ -1,5 +1,6 @@
 //! The time while the command runs: the reasons to stop it, its signals, and its pauses.
 
+use super::descendants::{Descendants, Paused};
 use super::grace::{self, Grace, KILL_MARGIN, Limit, SLACK};
 use super::signals::{self, Effect};
 use super::{End, Surroundings};
@@ -63,10 +64,11 @@ pub(super) struct Leading<'a> {
     is_killed: bool,
     /// Whether SIGTERM or SIGINT has begun a stop, so that the next one kills.
     is_warned: bool,
-    /// Whether the command has received a SIGINT of this process.
+    /// Whether Ctrl-C has stopped the command, or SIGINT has been passed on.
     is_interrupted: bool,
     /// While the command is paused, when that has begun and whether it has been logged.
     pause: Option<(Instant, bool)>,
+    descendants: Descendants,
 }
 
 impl<'a> Leading<'a> {
@@ -96,6 +98,7 @@ impl<'a> Leading<'a> {
             is_warned: false,
             is_interrupted: false,
             pause: None,
+            descendants: Descendants::default(),
         };
         if new.surroundings.input.is_interactive() {
             new.lend_terminal();
@@ -116,6 +119,8 @@ impl<'a> Leading<'a> {
         let exit = exit?;
         self.log_kills_of_supervisor();
         let code = match exit {
+            // The first process has ended well, but another one has not finished.
+            Exit::Code(0) if self.is_killed => 128 + Signal::SIGKILL as i32,
             Exit::Code(code) => code,
             Exit::Signal(signal) => 128 + signal,
         };
@@ -124,6 +129,10 @@ impl<'a> Leading<'a> {
             Some(Cause::Killed(signal)) => CommandEnd::Final(End::Signal(signal)),
             Some(Cause::Hurried) => {
                 CommandEnd::Final(End::Code(ProcessExit::Temporary.code().into()))
+            }
+            // A shell continues its script after Ctrl-C unless its child ends by SIGINT.
+            Some(Cause::Stopped) if self.is_interrupted && matches!(exit, Exit::Signal(_)) => {
+                CommandEnd::Final(End::Signal(Signal::SIGINT))
             }
             Some(Cause::Stopped) => CommandEnd::Final(End::Code(code)),
             _ if is_interrupt && had_terminal => CommandEnd::Final(End::Interrupt),
@@ -238,6 +247,8 @@ impl<'a> Leading<'a> {
             }
             Effect::Stop => {
                 self.is_warned |= signal != Signal::SIGHUP;
+                self.is_interrupted |=
+                    signal == Signal::SIGINT && self.surroundings.terminal.is_foreground();
                 self.log_stop(signal);
                 self.begin_stop(Cause::Stopped, self.grace.of_stop()).await;
             }
@@ -303,6 +314,7 @@ impl<'a> Leading<'a> {
             self.command.resume();
         }
         self.pause = None;
+        self.descendants = Descendants::default();
     }
 
     /// Lets the command continue with the terminal. Returns false if this process does not have it.
@@ -313,6 +325,7 @@ impl<'a> Leading<'a> {
             .group()
             .is_some_and(|group| terminal.lend(group));
         if is_lent {
+            self.descendants = Descendants::default();
             self.command.resume();
         }
         is_lent
@@ -320,18 +333,29 @@ impl<'a> Leading<'a> {
 
     /// Gives a paused command what it waits for, or logs that it blocks the other candidates.
     fn check_pause(&mut self) {
-        let Some(signal) = self.command.stopped_by() else {
+        let (Some(supervisor), Some(own_group)) = (self.command.id(), self.command.group()) else {
+            return;
+        };
+        let own_group = own_group.as_raw_nonzero().get();
+        let first = self.command.stopped_by().map(|signal| Paused {
+            group: own_group,
+            signal,
+        });
+        let Some(Paused { group, signal }) = first.or_else(|| self.descendants.paused(supervisor))
+        else {
             self.pause = None;
             return;
         };
-        let needs_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
+        let is_of_terminal = matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU);
+        let needs_terminal = is_of_terminal && group == own_group;
         if needs_terminal && self.guard.is_leader() && self.lend_terminal() {
             return;
         }
         let (since, is_logged) = self.pause.get_or_insert((Instant::now(), false));
         // A report of SIGSTOP can be left over from `suspend`.
         let is_lasting = since.elapsed() >= PAUSE_MAX;
-        if self.surroundings.terminal.is_lent() && (signal == Signal::SIGTSTP || is_lasting) {
+        let is_suspended = first.is_some() && (signal == Signal::SIGTSTP || is_lasting);
+        if is_suspended && self.surroundings.terminal.is_lent() {
             // Only the command has received the Ctrl-Z. The shell waits until this job is paused too.
             self.surroundings.terminal.take_back();
             signals::send_to_own_group(Signal::SIGTSTP);
@@ -342,7 +366,6 @@ impl<'a> Leading<'a> {
             } else {
                 "send SIGCONT to its process group, or stop this process"
             };
-            let group = self.command.group().map(|id| id.as_raw_nonzero().get());
             tracing::warn!(election = %self.guard.election(), %signal, group, "the command is paused, and this process still leads; {advice}");
         }
     }

@@ -3,8 +3,9 @@
 //! A supervisor kills the command's process group before the lease ends, even if this process is paused or killed.
 //!
 //! `waiting` is the time before the command, and `leading` the time while it runs. `grace` has the times between SIGTERM and
-//! SIGKILL. `signals`, `terminal` and `input` undo what a wrapper would change for the command.
+//! SIGKILL. `signals`, `terminal`, `descendants` and `input` undo what a wrapper would change for the command.
 
+mod descendants;
 mod grace;
 mod input;
 mod leading;
@@ -24,8 +25,8 @@ use nix::sys::signal::Signal;
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Exit, Pattern, Settings, telemetry};
-use quorate_core::supervisor;
 use quorate_core::types::Name;
+use quorate_core::{supervisor, system};
 use quorate_leader_election::Guard;
 use signals::Signals;
 use std::ffi::OsString;
@@ -46,7 +47,8 @@ const EXIT_GAVE_UP: i32 = 73;
   # One run for each tick, with this line in the crontab of each host.
   0 3 * * * quorate election exec report --wait 0s --hold 5m --log warn -- ./report
   # A migration. Each host waits for its turn, and then finds the work done.
-  quorate election exec migrate --wait 10m --stdin -- psql < migration.sql && ./deploy
+  quorate election exec migrate --wait 10m --stdin -- \\
+    psql -v ON_ERROR_STOP=1 < migration.sql && ./deploy
   quorate election exec backup --once --ttl 5s --candidate host-7 -- \\
     sh -c 'backup --token $ELECTION_FENCING_TOKEN'
 
@@ -55,14 +57,15 @@ and ELECTION_FENCING_TOKEN; send the token with everything that it writes. To st
 later SIGKILL, always before another candidate can be elected. After `quorate election revoke`, it receives both at once. If \
 leadership is lost or transferred, this process campaigns again, and starts the command anew.
 
-For cron, set QUORATE_SERVERS or QUORATE_STORE in the crontab. --hold must exceed the difference between the clocks, and be shorter \
-than the time between two ticks. A tick is lost if its host fails. `quorate schedule` is better if a run must be retried, or must wait until a host is available.
+For cron, set PATH, and QUORATE_SERVERS or QUORATE_STORE, in the crontab. --hold must exceed the difference between the clocks, \
+and be shorter than the time between two ticks. A tick is lost if its host fails. `quorate schedule` is better if a run must be \
+retried, or must wait until a host is available.
 
 Exit codes:
   that of the command, or 128 plus the signal that ended it
   69  the servers were unavailable, and the command has not started
   73  --wait has passed while another process leads
-  75  leadership was lost while the command ran (with --once)
+  75  leadership was lost while the command ran (with --once), or nobody was elected
 A signal that arrives before the command starts ends this process, as it would end the command.")]
 pub(super) struct Exec {
     /// The election
@@ -196,19 +199,22 @@ impl Exec {
         grace: Grace,
         surroundings: &mut Surroundings,
     ) -> Outcome<End> {
+        let inherited = system::children();
         let mut elected = surroundings.unless_ended(candidate.first_campaign()).await;
         loop {
             let guard = match elected {
                 Ok(guard) => guard?,
                 Err(signal) => {
                     tracing::info!(election = %self.election, %signal, "interrupted while waiting; the command does not start");
+                    signals::kill_own_helpers(&inherited);
                     return Ok(End::Signal(signal));
                 }
             };
             let Some(guard) = guard else {
                 return Ok(End::Code(EXIT_GAVE_UP));
             };
-            if let Some(end) = self.lead(guard, grace, surroundings).await? {
+            let hold_until = Instant::now() + candidate.hold();
+            if let Some(end) = self.lead(guard, grace, hold_until, surroundings).await? {
                 return Ok(end);
             }
             if self.runs_once() {
@@ -224,9 +230,9 @@ impl Exec {
         &self,
         guard: Guard,
         grace: Grace,
+        hold_until: Instant,
         surroundings: &mut Surroundings,
     ) -> Outcome<Option<End>> {
-        let elected_at = Instant::now();
         tracing::info!(
             election = %self.election,
             candidate = %guard.candidate(),
@@ -242,7 +248,7 @@ impl Exec {
         };
         let end = match command_end {
             CommandEnd::Exited(code) => {
-                self.hold_since(elected_at, &guard, surroundings).await;
+                self.lead_until(hold_until, &guard, surroundings).await;
                 End::Code(code)
             }
             CommandEnd::Final(end) => end,
@@ -270,13 +276,7 @@ impl Exec {
     }
 
     /// Leads for the rest of `--hold`. A signal or a transfer ends that early.
-    async fn hold_since(
-        &self,
-        elected_at: Instant,
-        guard: &Guard,
-        surroundings: &mut Surroundings,
-    ) {
-        let until = elected_at + self.hold.unwrap_or_default();
+    async fn lead_until(&self, until: Instant, guard: &Guard, surroundings: &mut Surroundings) {
         let left = until.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return;

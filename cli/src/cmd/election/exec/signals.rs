@@ -11,6 +11,7 @@ use nix::sys::signal::Signal::{
 use nix::sys::signal::{SigSet, killpg, raise};
 use quorate_core::signals::SPREAD_MAX;
 use quorate_core::{output, system};
+use rustix::process::{Pid, getpgid, getpgrp, kill_process};
 use std::io;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -140,6 +141,17 @@ pub(super) fn act_by_default(signal: Signal) {
 pub(super) fn send_to_own_group(signal: Signal) {
     // A process may always signal its own group.
     let _ = killpg(nix::unistd::getpgrp(), signal);
+}
+
+/// Kills the programs that this process has started in its own group, such as a credential plugin that waits for a login. They
+/// have inherited the blocking, so Ctrl-C does not end them. `inherited` are the children that this process had at its start.
+pub(super) fn kill_own_helpers(inherited: &[Pid]) {
+    for child in system::children() {
+        if !inherited.contains(&child) && getpgid(Some(child)) == Ok(getpgrp()) {
+            // Fails if it has ended.
+            let _ = kill_process(child, rustix::process::Signal::KILL);
+        }
+    }
 }
 
 /// Ends this process by a signal.

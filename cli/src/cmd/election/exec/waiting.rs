@@ -22,6 +22,9 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// one lease to replace a dead leader, or to start a new election.
 const UNDECIDED_MAX: Duration = Duration::from_secs(10);
 
+/// The time from when a renewal is due until another host has seen it in the store.
+const RENEWAL_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// This process as a candidate.
 pub(super) struct Candidate<'a> {
     options: &'a Exec,
@@ -46,6 +49,15 @@ impl<'a> Candidate<'a> {
             options,
             client,
             store,
+        }
+    }
+
+    /// Returns how long the leader must lead for `--hold`. In a store, a host that starts at the end of that time gives up only
+    /// when it sees the next renewal.
+    pub(super) fn hold(&self) -> Duration {
+        match self.options.hold {
+            Some(hold) if self.store.is_some() => hold + self.options.ttl / 3 + RENEWAL_DELAY_MAX,
+            hold => hold.unwrap_or_default(),
         }
     }
 
@@ -132,13 +144,15 @@ impl<'a> Candidate<'a> {
 
     /// Waits until it is certain that this process cannot lead now, and returns the state that shows it.
     async fn taken_by_another(&self, before: &Before) -> Outcome<ElectionView> {
-        let start = Instant::now();
+        let mut own_id_since = None;
         loop {
             let view = self.client.get(self.name()).await?;
             let is_taken = match &view.leader {
                 // Another process can have the same --candidate. If this one had been elected, it would know that within a lease.
                 Some(leader) if self.has_own_id(leader) && Some(leader.token) != before.token => {
-                    self.options.candidate.is_some() && start.elapsed() > self.options.ttl
+                    own_id_since.take_if(|(token, _)| *token != leader.token);
+                    let (_, since) = own_id_since.get_or_insert((leader.token, Instant::now()));
+                    self.options.candidate.is_some() && since.elapsed() > self.options.ttl
                 }
                 // A store shows a dead leader until a candidate has waited for its lease. So the leader must prove that it
                 // lives, or no later run would ever start. A new leader has proved it by its election.
