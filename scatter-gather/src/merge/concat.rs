@@ -22,17 +22,22 @@ const ENTRY_BYTES: usize = 64;
 /// The options of `concat`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, from = "ConcatJson", into = "ConcatJson")]
+// The schema has no default for `separator`, because a generated client would send it.
+#[serde(deny_unknown_fields, from = "ConcatJson", into = "ConcatJson")]
 #[non_exhaustive]
 pub struct ConcatOptions {
     /// The JSON pointer to the arrays to join. If absent, whole bodies are joined.
+    #[cfg_attr(feature = "server", schema(default = json!(null)))]
     pub pointer: Option<Pointer>,
     /// The text between two bodies, which then stay unchanged. It can be empty. If absent, bodies are joined by their content type.
+    #[serde(default)]
     pub separator: String,
     /// Whether each body starts with the same line, which the result has once. If absent, that applies to CSV whose first line has
     /// only names.
     pub header: Option<bool>,
     /// Whether an answer adds nothing if the value is absent or `null`. Otherwise, such an answer is rejected.
+    #[serde(default)]
+    #[cfg_attr(feature = "server", schema(default = false))]
     pub optional: bool,
     /// Whether the definition names a separator that is empty.
     #[serde(skip)]

@@ -17,7 +17,8 @@ RENAMED_SCHEMAS = {
 SETTINGS = ["backoff", "concurrency", "fairness", "max_bytes", "order", "rate", "retention_ms"]
 REMOVED_DEFAULTS = {
     QUEUE: {"Queue": SETTINGS, "QueueSettings": SETTINGS, "Rate": ["per_key"], "StageJob": ["requires"]},
-    SCATTER: {"JsonOptions": ["arrays", "conflict"]},
+    # An empty separator differs from none.
+    SCATTER: {"ConcatOptions": ["separator"], "JsonOptions": ["arrays", "conflict"]},
 }
 
 # The message of buf about an option that was absent.
