@@ -166,9 +166,12 @@ class FanOutTest(Test):
             self.assertEqual([call[0] for call in self.calls], [west])
             self.calls.clear()
 
-    def test_a_query_that_a_leaf_has_executed_is_not_reported_as_unavailable(self) -> None:
+    def test_a_query_that_a_leaf_has_executed_has_an_unknown_outcome(self) -> None:
         with self.assertRaises(quorate.OutcomeUnknown) as caught:
             self.define("fail").query()
+        self.assertIsInstance(caught.exception, quorate.InsufficientShards)
+        with self.assertRaises(quorate.OutcomeUnknown) as caught:
+            self.define("fail", idempotent=False).query()
         self.assertNotIsInstance(caught.exception, quorate.Unavailable)
         self.assertEqual(caught.exception.code, "insufficient_shards")
         with self.assertRaises(quorate.InsufficientShards):

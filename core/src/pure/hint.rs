@@ -26,6 +26,8 @@ macro_rules! reasons {
 reasons! {
     /// A run cannot be completed, because only dead jobs are left. Only `quorate-runner` reports it.
     DeadJobs "dead_jobs";
+    /// A leaf may have executed the request, but its fan-out counts as idempotent, by its definition or by default.
+    Idempotent "idempotent";
     /// Another process has the directory of a local state open. Only `quorate-runner` reports it.
     InUse "in_use";
     /// A run has files, but its client has no blob store. Only `quorate-runner` reports it.

@@ -52,6 +52,8 @@ pub(super) struct RequestRecord {
     pub(super) calls: Vec<CallRecord>,
     /// Descriptions of failed calls.
     pub(super) details: Vec<(AttemptId, String)>,
+    /// What leaves have said about a wrong request. It can quote that request, so only its caller sees it, in the explanation.
+    pub(super) complaints: Vec<(AttemptId, String)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -345,6 +347,11 @@ impl RequestRecord {
         let mut entries: Vec<AttemptEntry> = entries.collect();
         for (attempt, detail) in &self.details {
             entries[attempt.index()].detail = Some(detail.clone());
+        }
+        for (attempt, complaint) in &self.complaints {
+            let detail = entries[attempt.index()].detail.get_or_insert_default();
+            detail.push_str("; its body: ");
+            detail.push_str(complaint);
         }
         entries
     }

@@ -18,6 +18,9 @@ use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderName};
 use std::sync::Arc;
 
+/// The length of the part of a leaf's error that an explanation quotes.
+const COMPLAINT_BYTES_MAX: usize = 400;
+
 const COMPLETE: HeaderName = HeaderName::from_static("quorate-complete");
 
 /// Reads a response. Returns the completeness that the leaf reports, and the answer to merge. An inner node must keep
@@ -56,6 +59,22 @@ pub(super) fn read(
         ReplyCompleteness::Whole
     };
     Ok((completeness, answer))
+}
+
+/// Returns the start of the body with which a leaf has refused a wrong request, on one line. The text of other errors can
+/// contain credentials or the internals of the leaf.
+pub(super) fn complaint(leaves: LeafKind, reply: &Reply) -> Option<String> {
+    let is_complaint = matches!(reply.status.as_u16(), 400 | 404 | 409 | 422);
+    if !is_complaint || leaves == LeafKind::Grpc || reply.check_coding().is_err() {
+        return None;
+    }
+    // The description of a node's own error already has its text.
+    if leaves == LeafKind::Nodes && !reply.headers.contains_key(REJECTED) {
+        return None;
+    }
+    let start = String::from_utf8_lossy(&reply.body[..reply.body.len().min(COMPLAINT_BYTES_MAX)]);
+    let words: Vec<&str> = start.split_whitespace().collect();
+    (!words.is_empty()).then(|| words.join(" "))
 }
 
 /// Describes a response whose status is not a success.

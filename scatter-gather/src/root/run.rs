@@ -137,6 +137,9 @@ impl Root {
                 if may_have_effects {
                     error = error.outcome(Kind::Unknown);
                 }
+                if may_have_effects && idempotent {
+                    error = error.with_reason(quorate_core::error::Reason::Idempotent);
+                }
                 return Err(Box::new(FailedRequest {
                     error,
                     warnings,
@@ -254,6 +257,7 @@ impl<'a> Run<'a> {
                 replicas: Arc::clone(replicas),
                 calls: Vec::with_capacity(shards.len()),
                 details: Vec::new(),
+                complaints: Vec::new(),
                 shards,
                 started,
             },
@@ -414,6 +418,13 @@ impl CallHandler for Run<'_> {
         // `Target::call` has already recorded responses with an error status. A short page is a fault of the definitions.
         if reason != Reason::ShortPage && reply.as_ref().is_some_and(|it| it.status.is_success()) {
             self.target(shard, replica).record_invalid_answer();
+        }
+        let leaves = fanout.spec().leaves;
+        if let Some(text) = reply
+            .as_ref()
+            .and_then(|reply| reply::complaint(leaves, reply))
+        {
+            self.record.complaints.push((attempt, text));
         }
         self.rejection.call_failed(fanout, shard, reason, reply);
         self.record.failed(attempt, reason, error.detail);

@@ -53,6 +53,8 @@ async fn not_done_is_said_only_if_it_is_true() {
         let problem = request(root.address, method, path, &[], "").await.json();
         assert_eq!(problem["outcome"], want, "{path} {members}: {problem}");
         assert_eq!(problem["retryable"], want == "not_done");
+        let is_repeatable = want == "unknown" && members["idempotent"] != false;
+        assert_eq!(problem["reason"] == "idempotent", is_repeatable);
     }
 }
 
@@ -194,4 +196,23 @@ async fn a_failure_is_explained() {
     assert_eq!(take("explain")["attempts"][0]["replica"], broken.url());
     assert_eq!(take("warnings")[0]["code"], "ignored_body");
     assert_eq!(problem, plain.json());
+}
+
+/// Proves that only the explanation quotes what a leaf says about a wrong request, and never its other errors.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_explanation_quotes_the_complaint_of_a_leaf() {
+    let root = Container::root().await;
+    let headers = [
+        ("accept", "application/vnd.quorate.answer+json"),
+        ("quorate-explain", "1"),
+    ];
+    for (status, quotes) in [(400, 1), (401, 0), (500, 0)] {
+        let leaf = Leaf::start(answer(status, &[], "no such\n  column")).await;
+        root.define("f", &over(&[&leaf], &sum())).await;
+        let explained = root.query("f", &headers, "").await;
+        assert_eq!(explained.text().matches("no such column").count(), quotes);
+        assert!(!root.query("f", &[], "").await.text().contains("column"));
+        let targets = root.get("/v1/fanouts/f/targets").await;
+        assert!(!targets.text().contains("column"));
+    }
 }

@@ -34,7 +34,7 @@ class InsufficientShards(Unavailable):
 
 
 class RepeatableFailure(InsufficientShards, OutcomeUnknown):
-    """Too few shards have responded to a query that some may have executed, but that is idempotent."""
+    """Too few shards have responded to a query that some may have executed, but that counts as idempotent."""
 
 
 @dataclass(frozen=True)
@@ -142,7 +142,9 @@ class BaseFanOut:
             lacks_shards = error.code in ("insufficient_shards", "deadline_exceeded")
             # These errors have a code because they come from a root, which knows whether a leaf has received the query.
             if isinstance(error, OutcomeUnknown) and error.code:
-                raise RepeatableFailure(str(error), error.code) if lacks_shards and self._is_idempotent else error
+                if lacks_shards and (self._is_idempotent or error.reason == "idempotent"):
+                    raise RepeatableFailure(str(error), error.code)
+                raise error
             if lacks_shards:
                 raise InsufficientShards(str(error), error.code)
             servers.leave(server)
@@ -191,7 +193,8 @@ class FanOut(BaseFanOut):
         second, where None is the end. `shard` selects one or several shards by their IDs. `params` are the query
         parameters, where a list repeats its name. `deadline` is the time for the query with all retries. It cannot
         extend the `timeout_ms` of the definition. Raises `InsufficientShards` if the policy of the fan-out is not met.
-        If a leaf may have executed the query, and the client is not `idempotent`, that error is `OutcomeUnknown`.
+        If a leaf may have executed the query, the error is also an `OutcomeUnknown`. It is only that if neither the
+        fan-out nor this client is idempotent.
         """
         selection = _Selection(key, range, shard)
         return run(self._query(body, selection, params or {}, deadline, headers or {}, result_type))
