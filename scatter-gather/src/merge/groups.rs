@@ -66,7 +66,7 @@ impl Group {
         self.is_string |= other.is_string;
         if let (Some(own), Some(other)) = (&mut self.frame, &other.frame) {
             own.agree(other, &mut |pointer, text| {
-                dropped.insert(pointer, Kind::of(text))
+                dropped.insert(pointer, Kind::of(text));
             });
         }
         self.sum.add(&other.sum)
