@@ -3,9 +3,9 @@
 //! JSON arrays become one array, and other JSON values become lines. CSV keeps one header. Where the type does not say how to join
 //! the bodies, their bytes follow each other, and a warning names the option that decides it.
 
-use super::kind::{self, Kind, is_number};
+use super::kind::{self, Kind};
 use super::response::Node;
-use super::{Merged, json};
+use super::{Merged, json, table};
 use crate::Warning;
 use bytes::Bytes;
 use quorate_core::text::media_type;
@@ -13,6 +13,8 @@ use serde_json::value::RawValue;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const JSON_LINES: &str = "application/x-ndjson";
+const DIFFERENT_LINES: &str = r#"the bodies start with different lines, which all stay: let the leaves send the same columns, or add "header":false to concat if they send no header"#;
+const REPEATED_LINE: &str = r#"all bodies start with the same line, which the result repeats: add "header":true to concat to keep it once, or "header":false to confirm it"#;
 
 /// The body of a shard.
 pub(super) struct Body {
@@ -70,18 +72,34 @@ pub(super) fn join_with(bodies: &[&Body], separator: &str) -> Joined {
 
 /// Joins the bodies by their content type. `header` is the option of `concat`.
 pub(super) fn join(bodies: &[&Body], header: Option<bool>) -> Joined {
-    let filled = bodies.iter().filter(|body| !body.bytes.is_empty());
-    let filled: Vec<&Body> = filled.copied().collect();
+    let is_table = bodies.first().is_some_and(|body| is_table(body));
+    let mut filled = bodies.to_vec();
+    filled.retain(|body| !body.bytes.is_empty());
+    if filled.len() > 1 && (is_table || header == Some(true)) {
+        filled = without_blanks(&filled);
+    }
     let is_one = match filled[..] {
         [] => true,
         [body] => !body.is_nested || !has_json(&filled) || is_one_value(body),
         _ => false,
     };
     if is_one {
-        return verbatim(bodies);
+        return verbatim(if filled.is_empty() { bodies } else { &filled });
     }
     if let Some(array) = join_arrays(&filled) {
-        return Joined::new(bodies, array);
+        let joined = Joined::new(bodies, array);
+        if has_json(&filled) {
+            return joined;
+        }
+        // Go sends the same bytes for a whole array as for one row of JSON lines.
+        let separator = if filled.iter().all(|body| ends_line(&body.bytes)) {
+            ""
+        } else {
+            r"\n"
+        };
+        return joined.warn(format!(
+            r#"the bodies are arrays that are not labeled as JSON, and the result is one array of their elements: add "pointer":"" to concat to confirm it, or "separator":"{separator}" if each is a row of JSON lines"#
+        ));
     }
     if has_json(&filled) {
         return join_documents(&filled);
@@ -91,12 +109,7 @@ pub(super) fn join(bodies: &[&Body], header: Option<bool>) -> Joined {
     let is_utf16 = matches!(*filled[0].bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
     match &*media_type {
         _ if is_utf16 => cannot_join(bodies, "UTF-16"),
-        "text/csv" | "application/csv" | "text/tab-separated-values" => {
-            let is_absent = content_type.to_ascii_lowercase().contains("header=absent");
-            let has_names = looks_like_header(first_line(&filled[0].bytes));
-            let guess = Some(!is_absent).filter(|_| is_absent || has_names);
-            join_lines(&filled, header.or(guess))
-        }
+        _ if is_table => join_tables(&filled, header),
         _ if header == Some(true) => join_lines(&filled, header),
         lines if ["ndjson", "jsonl"].iter().any(|name| lines.contains(name)) => {
             join_lines(&filled, Some(false))
@@ -105,6 +118,24 @@ pub(super) fn join(bodies: &[&Body], header: Option<bool>) -> Joined {
         "" | "application/octet-stream" => verbatim(bodies),
         other => cannot_join(bodies, other),
     }
+}
+
+fn is_table(body: &Body) -> bool {
+    let media_type = media_type(body.content_type.as_deref().unwrap_or_default());
+    matches!(
+        &*media_type,
+        "text/csv" | "application/csv" | "text/tab-separated-values"
+    )
+}
+
+/// Removes the bodies with only white space, which PostgREST sends for no rows. If all are such, the first stays.
+fn without_blanks<'a>(bodies: &[&'a Body]) -> Vec<&'a Body> {
+    let mut filled = bodies.to_vec();
+    filled.retain(|body| !without_mark(&body.bytes).trim_ascii().is_empty());
+    if filled.is_empty() {
+        filled.extend(bodies.first());
+    }
+    filled
 }
 
 fn verbatim(bodies: &[&Body]) -> Joined {
@@ -183,6 +214,29 @@ fn join_documents(bodies: &[&Body]) -> Joined {
     ))
 }
 
+/// Joins CSV or TSV.
+fn join_tables(bodies: &[&Body], header: Option<bool>) -> Joined {
+    let declared = |body: &&Body| {
+        body.content_type
+            .as_deref()
+            .and_then(table::declares_header)
+    };
+    let declared: Option<Vec<bool>> = bodies.iter().map(declared).collect();
+    let header = header.or(declared.map(|declared| !declared.contains(&false)));
+    let first = first_row(bodies[0]);
+    if header.is_some() || !table::has_only_names(first) {
+        return join_lines(bodies, header);
+    }
+    if !start_alike(bodies) {
+        return join_lines(bodies, Some(false)).warn(DIFFERENT_LINES);
+    }
+    // A single word such as `ok` is as likely to be the data of each shard.
+    if !table::has_several_fields(first) && !bodies.iter().any(|body| has_other_rows(body)) {
+        return join_lines(bodies, Some(false)).warn(REPEATED_LINE);
+    }
+    join_below_guessed_header(bodies)
+}
+
 /// Joins bodies of the type `text/plain`, which some servers also give to JSON lines and CSV.
 fn join_texts(bodies: &[&Body], header: Option<bool>) -> Joined {
     if bodies
@@ -191,17 +245,19 @@ fn join_texts(bodies: &[&Body], header: Option<bool>) -> Joined {
     {
         return join_lines(bodies, Some(false));
     }
-    let first = first_line(&bodies[0].bytes);
-    let is_csv = first.ends_with(b"\r\n") && first.contains(&b',') && looks_like_header(first);
-    if is_csv && bodies.iter().all(|body| first_line(&body.bytes) == first) {
-        return join_lines(bodies, header.or(Some(true)));
+    let tables = without_blanks(bodies);
+    let first = first_row(tables[0]);
+    let is_csv = first.ends_with(b"\r\n") && first.contains(&b',') && table::has_only_names(first);
+    if is_csv && header.is_none() && tables.len() > 1 && start_alike(&tables) {
+        if !tables.iter().any(|body| has_other_rows(body)) {
+            return join_lines(bodies, Some(false)).warn(REPEATED_LINE);
+        }
+        return join_below_guessed_header(&tables).warn(
+            r#"all texts start with the same line, which looks like a header of CSV, so the result has it once: add "header":true to concat to confirm it, or "header":false to keep all lines"#,
+        );
     }
-    if bodies
-        .iter()
-        .rev()
-        .skip(1)
-        .all(|body| ends_line(&body.bytes))
-    {
+    let mut continued = bodies.iter().rev().skip(1);
+    if header.is_some() || continued.all(|body| ends_line(&body.bytes)) {
         return join_lines(bodies, header);
     }
     verbatim(bodies).warn(
@@ -215,21 +271,17 @@ fn is_json_line(line: &[u8]) -> bool {
 
 /// Joins the lines of texts. `header` says whether each starts with one, if that is known.
 fn join_lines(bodies: &[&Body], header: Option<bool>) -> Joined {
-    let first = first_line(&bodies[0].bytes);
+    let first = first_row(bodies[0]);
     let line_break = if first.ends_with(b"\r\n") {
         "\r\n"
     } else {
         "\n"
     };
     let mut bytes = bodies[0].bytes.to_vec();
-    let mut all_repeat = true;
     for body in &bodies[1..] {
         let mut text = without_mark(&body.bytes);
-        let line = first_line(text);
-        let repeats = line.trim_ascii_end() == first.trim_ascii_end();
-        all_repeat &= repeats;
-        if repeats && header == Some(true) {
-            text = &text[line.len()..];
+        if header == Some(true) && is_same_row(first_row(body), first) {
+            text = &text[first_row(body).len()..];
         }
         if !text.is_empty() && !ends_line(&bytes) {
             bytes.extend_from_slice(line_break.as_bytes());
@@ -237,26 +289,63 @@ fn join_lines(bodies: &[&Body], header: Option<bool>) -> Joined {
         bytes.extend_from_slice(text);
     }
     let joined = Joined::new(bodies, bytes);
-    let has_rows = |body: &&Body| first_line(&body.bytes) != without_mark(&body.bytes);
+    let filled = without_blanks(bodies);
+    let repeats = filled.len() > 1 && start_alike(&filled);
     match header {
-        Some(true) if !all_repeat => joined.warn(
-            r#"the bodies start with different lines, which all stay: let the leaves send the same columns, or add "header":false to concat if they send no header"#,
-        ),
-        None if all_repeat && bodies.iter().any(has_rows) => joined.warn(
-            r#"all bodies start with the same line, which the result repeats: add "header":true to concat to keep it once, or "header":false to confirm it"#,
-        ),
+        Some(true) if !start_alike(bodies) => joined.warn(DIFFERENT_LINES),
+        None if repeats && filled.iter().any(|body| has_other_rows(body)) => {
+            joined.warn(REPEATED_LINE)
+        }
         _ => joined,
     }
 }
 
-/// Whether a line of CSV has only names. Numbers and empty fields are typical of a row.
-fn looks_like_header(line: &[u8]) -> bool {
-    let line = String::from_utf8_lossy(line);
-    let mut fields = line.split([',', ';', '\t']);
-    fields.all(|field| {
-        let field = field.trim().trim_matches('"');
-        !field.is_empty() && !is_number(field)
-    })
+/// Joins bodies that start alike, and keeps that row once.
+fn join_below_guessed_header(bodies: &[&Body]) -> Joined {
+    // An inner node whose leaves have only the header has not known that it is one, and has repeated it.
+    let shorten = |body: &&Body| {
+        let mut bytes = body.bytes.clone();
+        if body.is_nested && !has_other_rows(body) {
+            bytes = bytes.slice_ref(first_row(body));
+        }
+        Body {
+            content_type: body.content_type.clone(),
+            bytes,
+            is_nested: body.is_nested,
+        }
+    };
+    let shortened: Vec<Body> = bodies.iter().map(shorten).collect();
+    let shortened: Vec<&Body> = shortened.iter().collect();
+    join_lines(&shortened, Some(true))
+}
+
+fn start_alike(bodies: &[&Body]) -> bool {
+    let first = first_row(bodies[0]);
+    bodies
+        .iter()
+        .all(|body| is_same_row(first_row(body), first))
+}
+
+/// Whether a body has a row that differs from its first.
+fn has_other_rows(body: &Body) -> bool {
+    let first = first_row(body);
+    let mut rest = without_mark(&body.bytes).trim_ascii_end();
+    while !rest.is_empty() {
+        let row = table::first_row(rest);
+        if !is_same_row(row, first) {
+            return true;
+        }
+        rest = &rest[row.len()..];
+    }
+    false
+}
+
+fn is_same_row(a: &[u8], b: &[u8]) -> bool {
+    a.trim_ascii_end() == b.trim_ascii_end()
+}
+
+fn first_row(body: &Body) -> &[u8] {
+    table::first_row(without_mark(&body.bytes))
 }
 
 /// Returns the first line with its line break.

@@ -44,7 +44,14 @@ impl Builtin {
         let fold = match self.spec.merged_pointers(&*fold, page) {
             Some(merged) => {
                 let keeps_others = self.spec.keeps_others();
-                Box::new(Unmerged::new(fold, merged, ignored.clone(), keeps_others))
+                let needs_all_rows = page.is_none() && self.spec.needs_all_rows();
+                Box::new(Unmerged::new(
+                    fold,
+                    merged,
+                    ignored.clone(),
+                    keeps_others,
+                    needs_all_rows,
+                ))
             }
             None => fold,
         };
@@ -152,14 +159,28 @@ impl MergeSpec {
 
     /// Whether the result has the members on which the shards agree.
     fn keeps_others(&self) -> bool {
-        matches!(self, Self::Each(parts) if parts.iter().any(Self::is_first))
+        matches!(self.without_ignore(), Self::Each(parts) if parts.iter().any(Self::is_first))
+    }
+
+    /// Whether the result is wrong if a leaf cuts its list. `top_k` expects that, and `sum` reads a total.
+    fn needs_all_rows(&self) -> bool {
+        let reads_rows = |part: &Self| match part {
+            Self::Concat(_) | Self::GroupBy(_) => true,
+            Self::Count(options) => !options.answers,
+            Self::Histogram(options) => options.values.is_some(),
+            _ => false,
+        };
+        let parts = self.parts();
+        parts.iter().any(reads_rows) && !parts.iter().any(|part| matches!(part, Self::TopK(_)))
     }
 
     /// Returns the only merger beside `ignore`, which can thus be one of whole bodies. Otherwise, returns this merger.
     fn without_ignore(&self) -> &Self {
         let mut mergers = self.parts().iter().filter(|part| !part.is_ignore());
+        // In `each`, "first" keeps the common members, unless whole answers may be lost.
+        let is_whole = |only: &Self| !only.is_first() || self.ignored().any(Pointer::is_root);
         match (mergers.next(), mergers.next()) {
-            (Some(only), None) if self.parts().len() > 1 && !only.is_first() => only,
+            (Some(only), None) if self.parts().len() > 1 && is_whole(only) => only,
             _ => self,
         }
     }

@@ -3,7 +3,6 @@
 //! Without `of` and `answers`, the pointer is either the place of the arrays or only that of the result. One answer cannot decide
 //! that, because a leaf may omit an empty array. Both are therefore counted, and the elements win if any answer has an array.
 
-use super::dropped::is_ignored;
 use super::fold::{Fold, Staged};
 use super::kind::Kind;
 use super::note::Note;
@@ -50,6 +49,7 @@ pub(super) struct Tally {
     numbers: u64,
     /// The answers with another value, or with none.
     others: u64,
+    not_json: u64,
     without_content: u64,
     /// The answers below inner nodes that send no note.
     unknown: u64,
@@ -62,6 +62,7 @@ impl Tally {
             (&mut self.arrays, other.arrays),
             (&mut self.numbers, other.numbers),
             (&mut self.others, other.others),
+            (&mut self.not_json, other.not_json),
             (&mut self.without_content, other.without_content),
             (&mut self.unknown, other.unknown),
         ] {
@@ -74,6 +75,7 @@ impl Tally {
             self.arrays,
             self.numbers,
             self.others,
+            self.not_json,
             self.without_content,
             self.unknown,
         ];
@@ -127,8 +129,11 @@ impl Count {
             tally.arrays = 1;
             tally.elements = json::elements(answer, source)?.len() as u64;
         } else {
-            // An answer that is not JSON still counts as an answer.
-            let value = json::find(answer, source).ok().flatten();
+            // An answer that is not JSON still counts as an answer. Only the others show whether elements are counted.
+            let Ok(value) = json::find(answer, source) else {
+                tally.not_json = 1;
+                return Ok(tally);
+            };
             match value.map(|value| (Kind::of(value.get()), value)) {
                 Some((Kind::Array, array)) => {
                     let elements: Vec<IgnoredAny> = json::read(array, "an array", source)?;
@@ -173,9 +178,9 @@ impl Fold for Count {
         self.tally.without_content = self.tally.without_content.saturating_add(answers);
     }
 
-    fn warnings(&self, ignored: &[Pointer]) -> Vec<Warning> {
+    fn warnings(&self, _ignored: &[Pointer]) -> Vec<Warning> {
         let pointer = self.options.pointer.to_string();
-        if self.options.answers || is_ignored(&pointer, ignored) {
+        if self.options.answers {
             return Vec::new();
         }
         let pointer = json::quoted(&pointer);
@@ -213,6 +218,12 @@ impl Fold for Count {
             return Ok(Merged::json(
                 pointer.wrap(&self.tally.answers().to_string()),
             ));
+        }
+        if self.tally.not_json > 0 {
+            return Err(MergeFailure::NoResult(format!(
+                r#"count has found arrays, but also an answer that is not JSON: add "of":{} to have its shard reported as failed, or "answers":true to count answers"#,
+                json::quoted(&pointer.to_string())
+            )));
         }
         if self.tally.unknown > 0 {
             return Err(MergeFailure::NoResult(format!(

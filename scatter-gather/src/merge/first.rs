@@ -45,11 +45,11 @@ impl Fold for First {
         }))
     }
 
-    fn warnings(&self, _ignored: &[Pointer]) -> Vec<Warning> {
-        if !self.is_disputed {
+    fn warnings(&self, ignored: &[Pointer]) -> Vec<Warning> {
+        if !self.is_disputed || ignored.iter().any(Pointer::is_root) {
             return Vec::new();
         }
-        let detail = r#"the answers differ, and "first" returns only one: use a merger that combines them, {"each":["first"]} for their common members, or "policy":{"first":1} if any answer will do"#;
+        let detail = r#"the answers differ, and "first" returns only one: use a merger that combines them, {"each":["first"]} for their common members, "policy":{"first":1} if one shard is enough, or {"each":["first",{"ignore":[""]}]} to confirm it"#;
         vec![Warning::new("dropped_answers", detail)]
     }
 

@@ -309,9 +309,11 @@ impl Fold for GroupBy {
     fn warnings(&self, ignored: &[Pointer]) -> Vec<Warning> {
         let mut lost = Dropped::default();
         lost.extend(&format!("{}/*", self.options.pointer), &self.disputed);
-        let warning = lost.warning(ignored, |named, _, _| {
-            format!("groups lack {named}, because the leaves disagree and group_by adds up only \"value\": use a merge container")
-        });
+        let warning = lost.warning(
+            ignored,
+            |named| format!("groups lack {named}, because the leaves disagree and group_by adds up only \"value\""),
+            |_, _| "use a merge container".to_owned(),
+        );
         warning.into_iter().collect()
     }
 

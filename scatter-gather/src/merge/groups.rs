@@ -103,7 +103,9 @@ pub(super) fn read_object(
             json::LEVELS_MAX
         )));
     }
-    let members: BTreeMap<Box<str>, &RawValue> = json::read(object, "an object", pointer)?;
+    let mut members: BTreeMap<Box<str>, &RawValue> = json::read(object, "an object", pointer)?;
+    // `null` can stand for a number or for an object.
+    members.retain(|_, value| value.get() != "null");
     if !parents.is_empty() {
         let names = size_of_val(&**parents) + parents.iter().map(String::len).sum::<usize>();
         room.take((GROUP_BYTES + names) * members.len().max(1))?;

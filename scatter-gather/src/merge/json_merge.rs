@@ -116,10 +116,13 @@ impl Fold for JsonMerge {
         let Ok((_, lost)) = self.union() else {
             return Vec::new();
         };
-        let warning = lost.warning(ignored, |named, first, kind| {
-            let remedy = remedy(first, kind).unwrap_or_else(|| "use a merge container".to_owned());
-            format!("the result has only one of the values at {named}: {remedy}")
-        });
+        let warning = lost.warning(
+            ignored,
+            |named| format!("the result has only one of the values at {named}"),
+            |pointer, kind| {
+                remedy(pointer, kind).unwrap_or_else(|| "use a merge container".to_owned())
+            },
+        );
         warning.into_iter().collect()
     }
 

@@ -21,6 +21,7 @@ mod bodies;
 mod builtin;
 mod concat;
 mod count;
+mod cuts;
 mod document;
 mod dropped;
 mod each;
@@ -47,6 +48,7 @@ mod response;
 mod sort;
 mod spec;
 mod sum;
+mod table;
 mod top_k;
 mod unmerged;
 

@@ -4,6 +4,7 @@
 //! the content type, which such a parent ignores.
 
 use super::count::Tally;
+use super::cuts::Cuts;
 use super::unmerged::Sighting;
 use super::{Merged, ShardAnswer};
 use base64::Engine as _;
@@ -22,6 +23,10 @@ pub(super) struct Note {
     pub(super) leaves: u64,
     /// The members that no merger names, by their pointers.
     pub(super) members: BTreeMap<String, Sighting>,
+    /// The smallest depth at which a leaf has had more members than were read.
+    pub(super) unread_depth: Option<usize>,
+    /// The members by which leaves have said that they have more rows.
+    pub(super) cuts: Cuts,
     /// The state of each `count` without `of`, by its pointer.
     pub(super) counts: BTreeMap<String, Tally>,
 }

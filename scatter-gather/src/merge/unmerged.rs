@@ -1,9 +1,10 @@
 //! Watches the members that no merger names, and warns if the result loses something by them.
 //!
 //! That is the case if the leaves disagree on a member, if a flag such as `truncated` is true, and if a pointer such as `/0/n`
-//! reads one of several rows. Only a hash of each member is kept, so the state is small and does not count toward `merge_bytes`.
+//! reads one of several rows. `cuts.rs` looks for the signs of a cut list. Only a hash of each member is kept, so the state is small and does not count toward `merge_bytes`.
 
-use super::dropped::{self, Dropped};
+use super::cuts::{self, Cuts};
+use super::dropped::{self, Dropped, below};
 use super::fold::{Fold, Staged};
 use super::kind::Kind;
 use super::note::Note;
@@ -13,21 +14,12 @@ use super::{MergeFailure, Merged, Pointer, RejectedAnswer, json};
 use crate::Warning;
 use quorate_core::hash;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The number of bytes at the start of a value that are hashed. Values with the same start and length count as equal.
 const HASHED_BYTES_MAX: usize = 4_096;
-/// Parts of the names of flags by which a server says that its response is not whole. All leaves can agree on such a flag.
-const CUT_WORDS: [&str; 8] = [
-    "trunc",
-    "more",
-    "next",
-    "partial",
-    "incomplete",
-    "exceed",
-    "timed",
-    "terminated",
-];
+/// The number of members that are read in one answer to follow `ignore`, whose wildcards can lead to all of its values.
+const READ_MAX: usize = 1_024;
 
 /// What the leaves have sent at one pointer.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -51,13 +43,26 @@ pub(super) struct Unmerged {
     /// Whether the result has the members on which the leaves agree.
     keeps_others: bool,
     sightings: Sightings,
+    /// `None` if the leaves may cut their lists.
+    cuts: Option<Cuts>,
 }
 
 #[derive(Default)]
 struct Sightings {
     leaves: u64,
-    /// The members whose pointers sort first, so that the order of arrival does not matter.
-    members: BTreeMap<String, Sighting>,
+    /// The members by their depth and pointer. Those that sort first are kept, so that the order of arrival does not matter.
+    members: BTreeMap<(usize, String), Sighting>,
+    /// The smallest depth at which a leaf has had more members than were read. From there on, an absence is not known.
+    unread_depth: Option<usize>,
+}
+
+/// An object or array whose members are watched one by one.
+struct Container<'n, 'a> {
+    node: &'n Node<'a>,
+    pointer: String,
+    /// The tokens that follow this pointer in those of the mergers, and in those of `ignore`.
+    merged: Vec<&'n [String]>,
+    ignored: Vec<&'n [String]>,
 }
 
 impl Unmerged {
@@ -66,6 +71,7 @@ impl Unmerged {
         merged: Vec<Pointer>,
         ignored: Vec<Pointer>,
         keeps_others: bool,
+        needs_all_rows: bool,
     ) -> Self {
         Self {
             fold,
@@ -73,48 +79,67 @@ impl Unmerged {
             ignored,
             keeps_others,
             sightings: Sightings::default(),
+            cuts: needs_all_rows.then(Cuts::default),
         }
     }
 
     fn is_lost(&self, pointer: &str, sighting: &Sighting) -> bool {
-        let name = pointer.rsplit('/').next().unwrap_or_default();
-        let name = name.to_ascii_lowercase();
         let is_true = sighting.hash == Some(hash_of("true"));
-        let is_cut = is_true && CUT_WORDS.iter().any(|word| name.contains(word));
-        let is_disputed = sighting.hash.is_none() || sighting.leaves < self.sightings.leaves;
-        (self.keeps_others || is_cut || is_disputed)
-            && !pointer.parse().is_ok_and(|parsed| self.fold.keeps(&parsed))
+        let is_cut = is_true && cuts::is_flag_name(dropped::name(pointer));
+        let unread_depth = self.sightings.unread_depth;
+        let is_read = unread_depth.is_none_or(|depth| dropped::depth(pointer) < depth);
+        let is_absent = is_read && sighting.leaves < self.sightings.leaves;
+        let is_disputed = sighting.hash.is_none() || is_absent;
+        (self.keeps_others || is_cut || is_disputed) && !self.is_kept(pointer)
+    }
+
+    fn is_kept(&self, pointer: &str) -> bool {
+        pointer.parse().is_ok_and(|parsed| self.fold.keeps(&parsed))
     }
 }
 
 impl Sightings {
-    fn add_answer(&mut self, answer: &Response<'_>, merged: &[Pointer], ignored: &[Pointer]) {
-        if let Some(note) = &answer.note {
-            self.leaves = self.leaves.saturating_add(note.leaves);
-            for (pointer, sighting) in &note.members {
-                self.add(pointer, *sighting);
-            }
-        } else if let Ok(root) = answer.root() {
-            self.leaves = self.leaves.saturating_add(1);
-            let merged: Vec<_> = merged.iter().map(Pointer::tokens).collect();
-            let ignored: Vec<_> = ignored.iter().map(Pointer::tokens).collect();
-            self.add_members(root, &mut String::new(), &merged, &ignored);
+    fn add_note(&mut self, note: &Note) {
+        self.leaves = self.leaves.saturating_add(note.leaves);
+        self.add_unread(note.unread_depth);
+        for (pointer, sighting) in &note.members {
+            self.add(pointer, *sighting);
         }
     }
 
-    /// Adds the members of the container at `pointer`. `merged` and `ignored` have the tokens that follow that pointer.
-    fn add_members(
+    /// Adds the members of an answer, the outer ones first.
+    fn add_answer(&mut self, root: &Node<'_>, merged: &[&[String]], ignored: &[Pointer]) {
+        self.leaves = self.leaves.saturating_add(1);
+        let mut waiting = VecDeque::from([Container {
+            node: root,
+            pointer: String::new(),
+            merged: merged.to_vec(),
+            ignored: ignored.iter().map(Pointer::tokens).collect(),
+        }]);
+        let mut read = 0;
+        while let Some(container) = waiting.pop_front() {
+            // The definition bounds the number of containers on the way to a merger.
+            if container.merged.is_empty() {
+                if read >= READ_MAX {
+                    self.add_unread(Some(dropped::depth(&container.pointer) + 1));
+                    continue;
+                }
+                read += container.node.members().len();
+            }
+            self.add_members(&container, &mut waiting);
+        }
+    }
+
+    /// Adds the members of a container. Those into which a pointer leads go to `waiting` instead.
+    fn add_members<'n, 'a>(
         &mut self,
-        container: &Node<'_>,
-        pointer: &mut String,
-        merged: &[&[String]],
-        ignored: &[&[String]],
+        container: &Container<'n, 'a>,
+        waiting: &mut VecDeque<Container<'n, 'a>>,
     ) {
-        let has_rows = !merged.is_empty() && Kind::of(container.text) == Kind::Array;
-        let length = pointer.len();
+        let has_rows = !container.merged.is_empty() && Kind::of(container.node.text) == Kind::Array;
         let mut has_further_row = false;
-        for member in container.members() {
-            let merged = below(merged, |token| token == member.name);
+        for member in container.node.members() {
+            let merged = below(&container.merged, |token| token == member.name);
             if merged.iter().any(|rest| rest.is_empty()) {
                 continue;
             }
@@ -125,16 +150,21 @@ impl Sightings {
             if is_row && std::mem::replace(&mut has_further_row, true) {
                 continue;
             }
-            let ignored = below(ignored, |token| token == member.name || token == "*");
+            let ignored = below(&container.ignored, |token| {
+                token == member.name || token == "*"
+            });
             if ignored.iter().any(|rest| rest.is_empty()) {
                 continue;
             }
-            pointer.truncate(length);
-            pointer.push('/');
-            pointer.push_str(&escape(&member.name));
+            let pointer = [dropped::cut(&container.pointer), "/", &escape(&member.name)].concat();
             let leads_on = !merged.is_empty() || !ignored.is_empty();
             if is_container && leads_on && !is_row {
-                self.add_members(&member.node, pointer, &merged, &ignored);
+                waiting.push_back(Container {
+                    node: &member.node,
+                    pointer,
+                    merged,
+                    ignored,
+                });
             } else if merged.is_empty() {
                 let sighting = Sighting {
                     leaves: 1,
@@ -142,32 +172,30 @@ impl Sightings {
                     kind,
                     is_row,
                 };
-                self.add(pointer, sighting);
+                self.add(&pointer, sighting);
             }
         }
     }
 
+    fn add_unread(&mut self, depth: Option<usize>) {
+        self.unread_depth = self.unread_depth.into_iter().chain(depth).min();
+    }
+
     fn add(&mut self, pointer: &str, new: Sighting) {
         let pointer = dropped::cut(pointer);
-        if let Some(known) = self.members.get_mut(pointer) {
+        let key = (dropped::depth(pointer), pointer.to_owned());
+        if let Some(known) = self.members.get_mut(&key) {
             known.leaves = known.leaves.saturating_add(new.leaves);
             known.hash = known.hash.filter(|_| known.hash == new.hash);
             known.kind = known.kind.min(new.kind);
             known.is_row |= new.is_row;
             return;
         }
-        self.members.insert(pointer.to_owned(), new);
+        self.members.insert(key, new);
         if self.members.len() > MEMBERS_MAX {
             self.members.pop_last();
         }
     }
-}
-
-/// Returns the rest of the pointers whose first token matches.
-fn below<'a>(pointers: &[&'a [String]], matches: impl Fn(&str) -> bool) -> Vec<&'a [String]> {
-    let pointers = pointers.iter().filter_map(|tokens| tokens.split_first());
-    let matching = pointers.filter(|(token, _)| matches(token));
-    matching.map(|(_, rest)| rest).collect()
 }
 
 fn hash_of(text: &str) -> u64 {
@@ -195,10 +223,22 @@ impl Fold for Unmerged {
             return Ok(staged);
         }
         let sightings = &mut self.sightings;
+        let cuts = &mut self.cuts;
         let merged = &self.merged;
         let ignored = &self.ignored;
         Ok(Staged::new(staged.bytes, move || {
-            sightings.add_answer(answer, merged, ignored);
+            if let Some(note) = &answer.note {
+                sightings.add_note(note);
+                if let Some(cuts) = cuts {
+                    cuts.extend(&note.cuts, ignored);
+                }
+            } else if let Ok(root) = answer.root() {
+                let merged: Vec<_> = merged.iter().map(Pointer::tokens).collect();
+                sightings.add_answer(root, &merged, ignored);
+                if let Some(cuts) = cuts {
+                    cuts.add_answer(root, &merged, ignored);
+                }
+            }
             staged.commit();
         }))
     }
@@ -210,27 +250,36 @@ impl Fold for Unmerged {
     fn warnings(&self, ignored: &[Pointer]) -> Vec<Warning> {
         let mut row = None;
         let mut lost = Dropped::default();
-        for (pointer, sighting) in &self.sightings.members {
+        let cuts = self.cuts.as_ref();
+        for ((_, pointer), sighting) in &self.sightings.members {
+            let is_sign = cuts.is_some_and(|cuts| cuts.contains(pointer));
             if sighting.is_row {
                 row = row.or(Some(pointer).filter(|row| !dropped::is_ignored(row, ignored)));
-            } else if self.is_lost(pointer, sighting) {
+            } else if !is_sign && self.is_lost(pointer, sighting) {
                 lost.insert(pointer, sighting.kind);
             }
         }
-        let lost = lost.warning(ignored, |named, first, kind| {
-            let remedy = match dropped::merger_for(first, kind) {
+        let lost = lost.warning(
+            ignored,
+            |named| format!("the result lacks {named}"),
+            |pointer, kind| match dropped::merger_for(pointer, kind) {
                 Some(merger) => format!(r#"add mergers in "each", such as {merger}"#),
                 None => "use a merge container".to_owned(),
-            };
-            format!("the result lacks {named}: {remedy}")
-        });
+            },
+        );
+        let cut = cuts.and_then(|cuts| cuts.warning(|pointer| self.is_kept(pointer)));
         let rows = row.map(|row| ignored_rows(row));
-        rows.into_iter().chain(lost).collect()
+        cut.into_iter().chain(rows).chain(lost).collect()
     }
 
     fn note(&self, note: &mut Note) {
         note.leaves = self.sightings.leaves;
-        note.members.clone_from(&self.sightings.members);
+        note.unread_depth = self.sightings.unread_depth;
+        note.cuts = self.cuts.clone().unwrap_or_default();
+        let members = self.sightings.members.iter();
+        note.members = members
+            .map(|((_, pointer), sighting)| (pointer.clone(), *sighting))
+            .collect();
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {

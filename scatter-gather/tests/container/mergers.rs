@@ -32,7 +32,8 @@ async fn a_flag_is_named_or_kept_across_nodes() {
     let warned = through_a_tree(&concat, &answers).await;
     assert_eq!(warned.text(), r#"{"rows":[1,2]}"#);
     assert_eq!(warned.header("content-type"), "application/json");
-    assert!(warned.header("quorate-warning").contains("/truncated"));
+    assert_eq!(warned.codes(), ["cut_lists", "dropped_members"]);
+    assert!(warned.warnings[0].contains("/truncated"), "{warned:?}");
 
     let each = value!({"each": [concat, {"max": {"pointer": "/truncated"}}]});
     let warned = through_a_tree(&each, &answers).await;

@@ -113,11 +113,19 @@ fn arrays_at_the_top() {
         (r#"{"group_by":{"key":"/0","value":"/1"}}"#, &[r#"[["a",1],["b",null]]"#, r#"[["a",2]]"#], Right(r#"[["a",3],["b",0]]"#)),
         (r#"{"histogram":{"bounds":[2]}}"#, &["[1,2,3]"], Refused(r#"name their array in "values""#)),
         (r#"{"histogram":{"bounds":[2],"values":""}}"#, &["[1,2,3]", r#"["7"]"#], Right("[2,2]")),
-        (r#""first""#, &["[]", "[1]"], Warned("[]", "the answers differ")),
+        (r#""first""#, &["[]", "[1]"], Warned("[]", r#"{"each":["first",{"ignore":[""]}]}"#)),
+        (r#"{"each":["first",{"ignore":[""]}]}"#, &[r#"{"id":1}"#, "", r#"{"id":2}"#], Right(r#"{"id":1}"#)),
         (r#""first""#, &["[1]", "[ 1.0 ]"], Right("[1]")),
         (r#""majority""#, &["[]", "[1]"], Refused(r#""pointer""#)),
     ]);
-    check(TEXT, TEXT, &[(r#""concat""#, &["[1]\n", "null\n", "[2]\n"], Right("[1,2]"))]);
+    let rows: &[&str] = &["[\"a\",1]\n", "[\"b\",2]\n"];
+    check(TEXT, TEXT, &[
+        (r#""concat""#, &["[1]\n", "null\n", "[2]\n"], Warned("[1,2]", r#"add "pointer":"" to concat"#)),
+        (r#""concat""#, rows, Warned(r#"["a",1,"b",2]"#, r#""separator":"" if each is a row"#)),
+        (r#""concat""#, &["[1]", "[2]"], Warned("[1,2]", r#""separator":"\n" if each is a row"#)),
+        (r#"{"concat":{"separator":""}}"#, rows, Right("[\"a\",1]\n[\"b\",2]\n")),
+    ]);
+    check(TEXT, JSON, &[(r#"{"concat":{"pointer":""}}"#, rows, Right(r#"["a",1,"b",2]"#))]);
 }
 
 #[test]
@@ -135,6 +143,9 @@ fn numbers() {
         (r#""json""#, &["1", "41"], Refused(r#"use {"sum":{"pointer":""}}"#)),
         (r#""sum""#, &[r#"{"data":{"total":1}}"#], Refused(r#"set the pointer to "/data/total""#)),
         (r#"{"sum":{"pointer":"/data.total"}}"#, &[r#"{"data":{"total":1}}"#], Refused(r#""/data/total", or add "optional":true"#)),
+        (r#""group_by""#, &[r#"{"color":null}"#, r#"{"color":{"red":1,"blue":null}}"#], Right(r#"{"color":{"red":1}}"#)),
+        (r#""group_by""#, &[r#"{"color":null}"#, r#"{"size":{"s":null}}"#], Right(r#"{"size":{}}"#)),
+        (r#""max""#, &[r#""3.9""#, r#""3.12""#], Right(r#""3.9""#)),
         (r#""group_by""#, &[r#"{"a":1}"#, r#"{"a":2}"#], Right(r#"{"a":3}"#)),
         (r#""group_by""#, &[r#"{"ok":true,"facets":{"a":1}}"#], Refused("set the pointer to an object of numbers")),
         (r#"{"top_k":{"score":"","k":1}}"#, &[r#"["9"]"#, r#"["10"]"#], Warned(r#"["9"]"#, r#"add "as":"number""#)),
@@ -194,6 +205,11 @@ fn count_counts_the_elements_if_any_shard_has_a_list() {
         (count, &[r#"{"items":5}"#, three], Warned(r#"{"items":3}"#, "use sum")),
         (count, &[r#"{"items":5}"#, r#"{"items":6}"#], Warned(r#"{"items":2}"#, "use sum")),
         (count, &[r#"{"items":{"a":[1]}}"#, "{}", ""], Warned(r#"{"items":3}"#, "has counted the answers")),
+        (count, &["<html>", three], Refused("an answer that is not JSON")),
+        (count, &[three, r#"{"items":[1,"#], Refused("an answer that is not JSON")),
+        (r#"{"each":[{"count":{"pointer":"/n"}},{"ignore":["/*"]}]}"#, &[r#"{"n":10}"#, r#"{"n":20}"#], Warned(r#"{"n":2}"#, "use sum")),
+        (r#"{"each":[{"count":{"pointer":"/items"}},{"ignore":["/items"]}]}"#, &["{}", three], Warned(r#"{"items":3}"#, "count as 0")),
+        (r#"{"count":{"pointer":"/items","optional":true}}"#, &["", ""], Right(r#"{"items":0}"#)),
         (count, &["", ""], Warned(r#"{"items":2}"#, r#""answers":true"#)),
         (r#""count""#, &[three, three], Warned("2", r#"name the array in "of""#)),
         (r#"{"count":{"of":"/items"}}"#, &[three, three], Right("6")),
@@ -215,8 +231,8 @@ fn flags_and_other_members() {
     let groups: &[&str] = &[r#"[{"k":1,"n":1,"url":"a"}]"#, r#"[{"k":1,"n":1,"url":"b"}]"#];
     check(JSON, JSON, &[
         (concat, cut, Warned(r#"{"rows":[1,2]}"#, advice)),
-        (concat, &[r#"{"rows":[1],"next":"x"}"#, r#"{"rows":[2]}"#], Warned(r#"{"rows":[1,2]}"#, "lacks /next")),
-        (concat, &[r#"{"rows":[1],"hasMore":true}"#, r#"{"rows":[2],"hasMore":true}"#], Warned(r#"{"rows":[1,2]}"#, "lacks /hasMore")),
+        (concat, &[r#"{"rows":[1],"next":"x"}"#, r#"{"rows":[2]}"#], Warned(r#"{"rows":[1,2]}"#, "according to /next")),
+        (concat, &[r#"{"rows":[1],"hasMore":true}"#, r#"{"rows":[2],"hasMore":true}"#], Warned(r#"{"rows":[1,2]}"#, "according to /hasMore")),
         (concat, &[r#"{"rows":[1],"ok":true,"cut":false}"#, "", r#"{"rows":[2],"ok":true,"cut":false}"#], Right(r#"{"rows":[1,2]}"#)),
         (r#"{"each":[{"concat":{"pointer":"/rows"}},"first"]}"#, cut, Warned(r#"{"ok":true,"rows":[1,2]}"#, advice)),
         (r#"{"each":[{"concat":{"pointer":"/rows"}},{"max":{"pointer":"/cut"}},{"ignore":["/ms"]},"first"]}"#, cut, Right(r#"{"cut":true,"ok":true,"rows":[1,2]}"#)),
@@ -229,6 +245,94 @@ fn flags_and_other_members() {
         (r#"{"json":{"arrays":"concat"}}"#, cut, Refused(r#"{"max":{"pointer":"/cut"}}"#)),
         (r#"{"json":{"arrays":"concat","conflict":"first"}}"#, cut, Warned(r#"{"cut":false,"ms":1,"ok":true,"rows":[1,2]}"#, "one of the values at /cut, /ms")),
         (r#"{"each":[{"json":{"arrays":"concat","conflict":"last"}},{"ignore":["/cut","/ms"]}]}"#, cut, Right(r#"{"cut":true,"ms":2,"ok":true,"rows":[1,2]}"#)),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_cut_list_is_named() {
+    let concat = r#"{"concat":{"pointer":"/rows"}}"#;
+    let count = r#"{"count":{"pointer":"/rows"}}"#;
+    let both = r#"{"rows":[1,1]}"#;
+    let nested: &[&str] = &[r#"{"rows":[1],"meta":{"has_more":true}}"#; 2];
+    let cursor: &[&str] = &[r#"{"rows":[1],"next":"100","total":300}"#; 2];
+    let pages: &[&str] = &[r#"{"rows":[1],"next":"100"}"#, r#"{"rows":[1],"next":null}"#];
+    let more = "a leaf has more rows than it sent, according to /next, and";
+    check(JSON, JSON, &[
+        (concat, nested, Warned(both, r#"{"max":{"pointer":"/meta/has_more"}}"#)),
+        (concat, cursor, Warned(both, more)),
+        (concat, &[r#"{"rows":[1],"a":{"b":{"nextPageToken":"x"}}}"#; 2], Warned(both, "according to /a/b/nextPageToken")),
+        (concat, &[r#"{"rows":[1],"next":null,"next_cursor":"","meta":{"has_more":false}}"#; 2], Right(both)),
+        (concat, &[r#"{"rows":[{"next":1}]}"#], Right(r#"{"rows":[{"next":1}]}"#)),
+        (count, pages, Warned(r#"{"rows":2}"#, more)),
+        (r#"{"each":[{"count":{"pointer":"/rows"}},{"ignore":["/*"]}]}"#, pages, Warned(r#"{"rows":2}"#, more)),
+        (r#"{"each":[{"count":{"pointer":"/rows"}},"first"]}"#, pages, Warned(r#"{"rows":2}"#, more)),
+        (r#"{"each":[{"count":{"pointer":"/rows"}},{"ignore":["/next"]}]}"#, pages, Right(r#"{"rows":2}"#)),
+        (r#"{"each":[{"concat":{"pointer":"/rows"}},{"ignore":["/meta"]}]}"#, nested, Warned(both, "more rows")),
+        (r#"{"each":[{"concat":{"pointer":"/rows"}},{"ignore":["/meta/has_more"]}]}"#, nested, Right(both)),
+        // The client gets the sign.
+        (r#"{"each":[{"concat":{"pointer":"/rows"}},{"max":{"pointer":"/meta/has_more"}}]}"#, nested, Right(r#"{"meta":{"has_more":true},"rows":[1,1]}"#)),
+        (r#"{"each":[{"concat":{"pointer":"/rows"}},"first"]}"#, nested, Right(r#"{"meta":{"has_more":true},"rows":[1,1]}"#)),
+        // These need no further rows.
+        (r#"{"sum":{"pointer":"/total"}}"#, cursor, Right(r#"{"total":600}"#)),
+        (r#"{"top_k":{"pointer":"/rows","score":"","k":1}}"#, cursor, Right(r#"{"rows":[1]}"#)),
+        (r#"{"top_k":{"pointer":"/rows","score":"","k":1}}"#, nested, Right(r#"{"rows":[1]}"#)),
+        (r#"{"top_k":{"pointer":"/rows","score":"","k":1}}"#, pages, Warned(r#"{"rows":[1]}"#, r#"lacks /next: name /next in "ignore" if"#)),
+    ]);
+}
+
+#[test]
+fn a_duration_is_not_added_up() {
+    let ignore = r#": list what may be lost in "each""#;
+    for (name, advice) in [
+        ("query_ms", ignore),
+        ("took", ignore),
+        ("processingTimeMs", ignore),
+        ("items", r#"{"sum":"#),
+    ] {
+        let bodies = [1, 2].map(|number| format!(r#"{{"n":1,"{name}":{number}}}"#));
+        let sum = r#"{"sum":{"pointer":"/n"}}"#;
+        check(
+            JSON,
+            JSON,
+            &[(sum, &[&bodies[0], &bodies[1]], Warned(r#"{"n":2}"#, advice))],
+        );
+    }
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_header_is_told_from_data() {
+    let concat = r#""concat""#;
+    let with_header = r#"{"concat":{"header":true}}"#;
+    let blanks: &[&str] = &["\n", "id,name\n1,a", "\n", "id,name\n2,b", "\r\n"];
+    check(CSV, CSV, &[
+        (concat, &["2024-01-01,open\nx,y\n", "2024-01-01,open\n"], Warned("2024-01-01,open\nx,y\n2024-01-01,open\n", "repeats")),
+        (concat, &["ok\n"; 3], Warned("ok\nok\nok\n", "repeats")),
+        (concat, &["id\n", "id\n", "id\n1\n"], Right("id\n1\n")),
+        (concat, &["id,n\n"; 3], Right("id,n\n")),
+        (concat, blanks, Right("id,name\n1,a\n2,b")),
+        (with_header, blanks, Right("id,name\n1,a\n2,b")),
+        (concat, &["\n", "\n"], Right("\n")),
+        (concat, &["a,\"b \"\"c\"\"\n(EUR)\"\r\nx,1\r\n", "a,\"b \"\"c\"\"\n(EUR)\"\r\ny,2\r\n"], Right("a,\"b \"\"c\"\"\n(EUR)\"\r\nx,1\r\ny,2\r\n")),
+        (concat, &["a,size\"\nx,1\"\n", "a,size\"\ny,2\"\n"], Right("a,size\"\nx,1\"\ny,2\"\n")),
+    ]);
+    // A first line that only some bodies share is data. An inner node cannot see that.
+    let rows = answers_of(CSV, &["al,admin\n", "bo,user\n", "al,admin\n"]);
+    let (merged, _) = run(&parse(concat), &rows).unwrap();
+    assert_eq!(text(&merged), "al,admin\nbo,user\nal,admin\n");
+    let present = "text/csv; charset=utf-8; Header=\"present\"";
+    check(present, present, &[
+        (concat, &["a,2025\nx,1\n", "a,2025\ny,2\n"], Right("a,2025\nx,1\ny,2\n")),
+        (concat, &["1,2\n", "2,1\n"], Warned("1,2\n2,1\n", "the same columns")),
+    ]);
+    check(TEXT, TEXT, &[
+        (concat, &["OK, 3 rows deleted\r\n"; 2], Right("OK, 3 rows deleted\r\nOK, 3 rows deleted\r\n")),
+        (concat, &["OK, done\r\n"; 3], Warned("OK, done\r\nOK, done\r\nOK, done\r\n", "repeats")),
+        (r#"{"concat":{"header":false}}"#, &["a,b\r\n1,2"; 2], Right("a,b\r\n1,2\r\na,b\r\n1,2")),
+        (concat, &["a\n", "\n", "b\n"], Right("a\n\nb\n")),
+        (concat, &["a,b\r\n", "a,b\r\n", "a,b\r\n1,2\r\n"], Warned("a,b\r\n1,2\r\n", "has it once")),
+        (with_header, blanks, Right("id,name\n1,a\n2,b")),
     ]);
 }
 
@@ -256,7 +360,7 @@ fn lines_and_other_formats() {
         (r#"{"concat":{"separator":"\n"}}"#, &["a", "b"], Right("a\nb")),
         // Datasette labels JSON lines and CSV as text.
         (concat, &["{}\n{}", "{}"], Right("{}\n{}\n{}")),
-        (concat, &["id,n\r\n1,1\r\n", "id,n\r\n2,2\r\n"], Right("id,n\r\n1,1\r\n2,2\r\n")),
+        (concat, &["id,n\r\n1,1\r\n", "id,n\r\n2,2\r\n"], Warned("id,n\r\n1,1\r\n2,2\r\n", r#""header":true to concat to confirm"#)),
         (concat, &["n\r\n1\r\n", "n\r\n2\r\n"], Warned("n\r\n1\r\nn\r\n2\r\n", r#""header":true"#)),
         (r#"{"concat":{"header":true}}"#, &["n\r\n1\r\n", "n\r\n2\r\n"], Right("n\r\n1\r\n2\r\n")),
     ]);

@@ -84,3 +84,30 @@ fn a_warning_is_short_and_names_flags_first() {
     assert!(warning.detail.len() <= 1_024, "{warning}");
     assert_eq!(text(&finish(merging).unwrap()), r#"{"zz":3}"#);
 }
+
+/// The members to which a wildcard leads must not take the place of an outer one.
+#[test]
+fn a_wildcard_does_not_hide_a_flag() {
+    let spec = spec(json!({"each": [{"sum": {"pointer": "/n"}}, {"ignore": ["/rows/*/ms"]}]}));
+    let rows = vec![json!({"id": 1, "ms": 2, "name": 3, "x": 1}); 100];
+    let answers = [true, false].map(|flag| json!({"n": 1, "rows": rows, "truncated": flag}));
+    let warnings = gathered(&spec, &pieces(&json!(answers))).warnings();
+    assert!(
+        warnings[0].detail.contains("lacks /truncated:"),
+        "{warnings:?}"
+    );
+}
+
+/// Proves that only the start of a large answer is read, and that a member beyond it does not count as absent.
+#[test]
+fn a_wildcard_reads_a_bounded_part_of_an_answer() {
+    let spec =
+        spec(json!({"each": [{"sum": {"pointer": "/n"}}, {"ignore": ["/a/*/*", "/z/*/ms"]}]}));
+    let answer =
+        |rows: usize, id: u8| json!({"n": 1, "a": vec![vec![0; 200]; rows], "z": [{"id": id}]});
+    for (rows, warnings) in [(1, 1), (200, 0)] {
+        let answers = pieces(&json!([answer(1, 1), answer(rows, 2)]));
+        assert_eq!(gathered(&spec, &answers).warnings().len(), warnings);
+        assert_eq!(tree(&spec, &answers, 1).0.warnings().len(), warnings);
+    }
+}
