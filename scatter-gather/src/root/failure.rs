@@ -1,7 +1,7 @@
 //! Requests without an answer: their errors, and what else is known about them.
 
 use super::answer::{RequestRecord, ShardEntry};
-use super::time_limit::{TimeLimit, has_run_out};
+use super::time_limit::TimeLimit;
 use crate::Warning;
 use crate::gather::{Failure, GatherReport, Reason};
 use crate::merge::MergeFailure;
@@ -87,7 +87,7 @@ pub(super) fn too_few_shards(
             Code::OverQuota,
             format!("{detail}. Try again later, or use another root"),
         ),
-        Failure::InsufficientShards if has_run_out(report, of_nodes) => (
+        Failure::InsufficientShards if limit.has_run_out(report, of_nodes) => (
             // The status shows a parent that the time was the cause, so that it names its own limit.
             if limit.has_parent() {
                 Code::DeadlineExceeded

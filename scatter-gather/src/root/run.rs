@@ -10,7 +10,7 @@ use super::rejection::Rejection;
 use super::reply;
 use super::request::ScatterRequest;
 use super::spans::Spans;
-use super::time_limit::{TimeLimit, has_run_out};
+use super::time_limit::TimeLimit;
 use crate::Warning;
 use crate::clock::monotonic;
 use crate::definition::{LeafKind, Paged};
@@ -316,7 +316,7 @@ impl<'a> Run<'a> {
         let has_answer = !matches!(outcome.verdict, Verdict::Failed(_));
         let mut warnings = Vec::new();
         // An error names the limit itself, but a parent may not quote it.
-        if (has_answer || limit.has_parent()) && has_run_out(report, &self.node_warnings) {
+        if (has_answer || limit.has_parent()) && limit.has_run_out(report, &self.node_warnings) {
             warnings.extend(limit.capped());
         }
         if has_answer {

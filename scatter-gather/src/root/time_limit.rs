@@ -3,7 +3,7 @@
 use super::fanout::Fanout;
 use super::request::ScatterRequest;
 use crate::Warning;
-use crate::definition;
+use crate::definition::{self, LeafKind};
 use crate::gather::{GatherReport, Reason, ShardReport};
 use quorate_core::error::{Code, Error};
 use std::fmt;
@@ -60,21 +60,24 @@ impl<'a> TimeLimit<'a> {
             Warning::new(TIMEOUT_CAPPED, detail)
         })
     }
-}
 
-/// Whether shards are missing because of the time limit of this request. `of_nodes` are the warnings of inner nodes.
-pub(super) fn has_run_out(report: &GatherReport, of_nodes: &[Warning]) -> bool {
-    let ended_by = |reason| {
-        let is_reason = |shard: &ShardReport| shard.reason == Some(reason);
-        report.shards.iter().any(is_reason)
-    };
-    // A node or a gate gives up shortly before the deadline that it has received, unless its own is earlier.
-    let is_late_below =
-        ended_by(Reason::Status(504)) || report.leaves.timed_out > report.counts.timed_out;
-    let is_capped_below = of_nodes
-        .iter()
-        .any(|warning| warning.code == TIMEOUT_CAPPED);
-    ended_by(Reason::Deadline) || is_late_below && !is_capped_below
+    /// Whether shards are missing because of this limit. `of_nodes` are the warnings of inner nodes.
+    pub(super) fn has_run_out(self, report: &GatherReport, of_nodes: &[Warning]) -> bool {
+        // A node or a gate gives up shortly before the deadline that it has received, unless its own is earlier. Any other server
+        // has its own reasons for an early 504. The reserve takes at most half of the time.
+        let has_nodes = self.fanout.spec().leaves == LeafKind::Nodes;
+        let has_given_up = |shard: &ShardReport| {
+            shard.reason == Some(Reason::Status(504))
+                && (has_nodes || shard.elapsed * 2 >= self.duration())
+        };
+        let is_late_below = report.shards.iter().any(has_given_up)
+            || report.leaves.timed_out > report.counts.timed_out;
+        let is_capped_below = of_nodes
+            .iter()
+            .any(|warning| warning.code == TIMEOUT_CAPPED);
+        let is_late = |shard: &ShardReport| shard.reason == Some(Reason::Deadline);
+        report.shards.iter().any(is_late) || is_late_below && !is_capped_below
+    }
 }
 
 impl fmt::Display for TimeLimit<'_> {

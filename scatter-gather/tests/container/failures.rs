@@ -129,6 +129,19 @@ async fn an_error_names_its_time_limit() {
     }
 }
 
+/// Proves that the early 504 of a proxy in front of a leaf is not blamed on the time limit.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_own_timeout_of_a_leaf_is_no_reason_to_raise_the_limit() {
+    let root = Container::root().await;
+    let leaf = Leaf::start(answer(504, &[], "")).await;
+    let members = value!({"timeout_ms": 60_000});
+    root.define("f", &with(over(&[&leaf], &sum()), &members))
+        .await;
+    let response = root.query("f", &[], "").await;
+    assert!(response.text().contains("504"), "{response:?}");
+    assert!(!response.text().contains("timeout_ms"), "{response:?}");
+}
+
 /// Proves that the error of a tree names the level whose limit has applied, and no other.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tree_names_the_level_with_the_limit() {
