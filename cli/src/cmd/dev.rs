@@ -27,6 +27,9 @@ pub(crate) struct Dev {
     /// Address of the leader election API; 127.0.0.1:7071, or any free port if --listen is given
     #[arg(long, value_name = "HOST:PORT")]
     election_listen: Option<String>,
+    /// Address of the scatter/gather API; 127.0.0.1:7073, or any free port if --listen is given
+    #[arg(long, value_name = "HOST:PORT")]
+    scatter_listen: Option<String>,
     #[command(flatten)]
     flags: ServeFlags,
 }
@@ -71,6 +74,9 @@ impl Dev {
             flags.insert("ops_listen", format!("127.0.0.1:{ops_port}"));
         }
         if let (Pattern::LeaderElection, Some(listen)) = (pattern, &self.election_listen) {
+            flags.insert("listen", listen.clone());
+        }
+        if let (Pattern::ScatterGather, Some(listen)) = (pattern, &self.scatter_listen) {
             flags.insert("listen", listen.clone());
         }
         let mut settings = Settings::load_without_context(served, &flags)?;

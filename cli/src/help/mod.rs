@@ -282,7 +282,10 @@ fn container_pages() -> Vec<Page> {
             "fanouts-file",
             "log",
         ])
-        .section("Listeners", &["listen", "ops-listen", "election-listen"])
+        .section(
+            "Listeners",
+            &["listen", "ops-listen", "election-listen", "scatter-listen"],
+        )
         .section("Data", &["data-dir", "blobs", "fanouts-file"]);
     let adapt = container("adapt").defaults_of(Pattern::Adapter).topics(&[
         Topic::Process,

@@ -56,7 +56,8 @@ Mergers:
   http, grpc             a service of yours: {"http": "http://127.0.0.1:8003/merge"}
 
 "pointer" is the place of the value in each response, with a name or an index after each slash. Add "optional": true if the
-value can be absent."#
+value can be absent. For a list of rows, group_by needs the pointers "key" and "value" within a row. A merger does not know what
+a number means: an average or a count of distinct values cannot be added up."#
 )]
 pub(crate) struct Scatter {
     #[command(subcommand)]

@@ -6,6 +6,7 @@ use crate::errors::{Failure, Outcome};
 use crate::output::{Output, write_out};
 use crate::rest;
 use http::HeaderMap;
+use quorate_core::error::{Code, Hint};
 use quorate_core::runtime::settings::ClientFlags;
 use std::io::IsTerminal as _;
 
@@ -19,15 +20,30 @@ pub(super) async fn run(request: &Request, flags: &ClientFlags, output: Output) 
     }
 
     if !has_result(&reply) {
-        return Err(rest::problem(&reply).into());
+        let error = rest::problem(&reply);
+        let has_calls = matches!(
+            error.code,
+            Code::InsufficientShards | Code::DeadlineExceeded
+        );
+        let failure = Failure::from(error);
+        return Err(if has_calls {
+            advise_explain(failure)
+        } else {
+            failure
+        });
     }
     if header(&reply, "quorate-complete") != "true" {
         let shards = header(&reply, "quorate-shards");
-        return Err(Failure::refused(format!(
-            "the response is partial: {shards}"
-        )));
+        let failure = Failure::refused(format!("the response is partial: {shards}"));
+        return Err(advise_explain(failure));
     }
     Ok(())
+}
+
+fn advise_explain(failure: Failure) -> Failure {
+    failure.with_hint(Hint::new(
+        "`explain` in place of `query` sends the request again, and shows each call and what its leaf objects to",
+    ))
 }
 
 fn print_body(body: &[u8]) -> Outcome {

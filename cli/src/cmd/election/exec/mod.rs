@@ -46,8 +46,8 @@ const EXIT_GAVE_UP: i32 = 73;
   quorate election exec planner --forward-signals -- ./planner
   # One run for each tick, with this line in the crontab of each host.
   0 3 * * * quorate election exec report --wait 0s --hold 5m --log warn -- ./report
-  # A migration. Each host waits for its turn, and then finds the work done.
-  quorate election exec migrate --wait 10m --stdin -- \\
+  # A migration. Each host runs it in turn, so it must skip the steps that are done.
+  quorate election exec migrate --wait 10m --stdin --forward-signals -- \\
     psql -v ON_ERROR_STOP=1 < migration.sql && ./deploy
   quorate election exec backup --once --ttl 5s --candidate host-7 -- \\
     sh -c 'backup --token $ELECTION_FENCING_TOKEN'
@@ -58,7 +58,8 @@ later SIGKILL, always before another candidate can be elected. After `quorate el
 leadership is lost or transferred, this process campaigns again, and starts the command anew.
 
 For cron, set PATH, and QUORATE_SERVERS or QUORATE_STORE, in the crontab. --hold must exceed the difference between the clocks, \
-and be shorter than the time between two ticks. A tick is lost if its host fails. `quorate schedule` is better if a run must be \
+and be shorter than the time between two ticks; a store adds a third of --ttl and a second to it. A tick is \
+lost if its host fails. `quorate schedule` is better if a run must be \
 retried, or must wait until a host is available.
 
 Exit codes:
@@ -73,7 +74,7 @@ pub(super) struct Exec {
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// Exit 73 if another process still leads after this time; 0s does not wait. It does not limit the command. Implies --once
+    /// Exit 73 if another process still leads after this time; 0s is like flock -n. It does not limit the command. Implies --once
     #[arg(long, value_name = "TIME", value_parser = parse::time, help_heading = "A job that ends")]
     wait: Option<Duration>,
     /// Lead for at least this time, so that a host that starts later does not repeat a short job. This process stays that long.

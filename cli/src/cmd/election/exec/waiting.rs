@@ -93,7 +93,15 @@ impl<'a> Candidate<'a> {
             Some(leader) => format!("{} leads", leader.candidate),
             None => "the election is in its lock delay".to_owned(),
         };
-        tracing::info!(election = %self.name(), "giving up after --wait {}, because {reason}; the command does not start", grace::text(wait));
+        let time = grace::text(wait);
+        let text =
+            format!("giving up after --wait {time}, because {reason}; the command does not start");
+        // Without a wait, this is the ordinary end on all hosts but one.
+        if wait.is_zero() {
+            tracing::info!(election = %self.name(), "{text}");
+        } else {
+            tracing::warn!(election = %self.name(), "{text}");
+        }
         Ok(None)
     }
 
