@@ -95,8 +95,11 @@ pub(super) struct Exec {
     /// --drain of a transfer
     #[arg(long, value_name = "TIME", value_parser = parse::time, help_heading = "The command")]
     stop_grace: Option<Duration>,
-    /// Time between SIGTERM and SIGKILL if the lease ends, and the default of --stop-grace if given; less than a third of --ttl.
-    /// By default 2s, or a fifth of a --ttl of up to 6s
+    // The parser must not fill in the default, because a given value also limits a planned stop.
+    #[arg(
+        help = "Time between SIGTERM and SIGKILL if the lease ends; if given, also the default of --stop-grace. It must be less \
+                than a third of --ttl, so with a --ttl of up to 6s its default is a fifth of that [default: 2s]"
+    )]
     #[arg(long, value_name = "TIME", value_parser = parse::time, help_heading = "The command")]
     kill_grace: Option<Duration>,
     /// Name of this process as a candidate; by default the host name, the process ID and a random number
