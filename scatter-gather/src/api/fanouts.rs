@@ -177,7 +177,8 @@ impl Api {
                 return change(self, name);
             }
             // The change waits for the disk, and must finish even if its client disconnects.
-            let (api, name) = (self.clone(), name.clone());
+            let api = self.clone();
+            let name = name.clone();
             let changed = tokio::task::spawn_blocking(move || change(&api, &name)).await;
             changed.map_err(|error| Error::internal(error.to_string()))?
         };

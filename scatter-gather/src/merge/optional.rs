@@ -25,7 +25,8 @@ impl Presence {
                 Self::Value
             });
         }
-        let (text, tokens) = (answer.root()?.text, pointer.tokens());
+        let text = answer.root()?.text;
+        let tokens = pointer.tokens();
         let (around, depth) = match tokens {
             [] | [_] => (text.trim(), 0),
             [parents @ .., _] => json::nearest(text, parents)

@@ -244,7 +244,7 @@ impl Fanout {
         &self.warnings
     }
 
-    /// Logs them. It is called once, when the definition has been accepted.
+    /// Logs the warnings about the definition. It is called once, when the definition has been accepted.
     pub(super) fn log_warnings(&self) {
         for warning in self.warnings() {
             warning_log::log(&self.name, warning);

@@ -103,7 +103,9 @@ fn each_sigkill_is_logged_with_its_option() {
 
 #[test]
 fn a_lease_that_is_not_renewed_ends_the_wait_for_the_cleanup() {
-    let (servers, files) = (start(), start());
+    let servers = start();
+    // The files of the command must outlast the servers.
+    let files = start();
     let arguments = format!("e --ttl 6s --stop-grace 10m --servers {}", servers.election);
     let daemon = start_daemon(&files, &arguments);
     daemon.signal(Signal::TERM);

@@ -63,7 +63,7 @@ impl Signals {
         }
     }
 
-    /// While there is no command, waits for a signal that ends this process. A candidate outlives a reload.
+    /// While there is no command, waits for a signal that ends this process. A forwarded signal for a reload does not.
     pub(super) async fn next_end(&mut self, terminal: &Terminal) -> Signal {
         loop {
             let (signal, effect) = self.next().await;
@@ -104,7 +104,7 @@ fn receive(set: SigSet, sender: &Sender<Signal>) {
 
 /// A parent such as `quorate run` forwards a signal that a service manager has also sent to this process.
 fn is_copy(interval: Duration) -> bool {
-    interval < COPY_MAX || interval < SPREAD_MAX && system::is_child_of_own_program()
+    interval < COPY_MAX || (interval < SPREAD_MAX && system::is_child_of_own_program())
 }
 
 /// The kernel keeps a blocked signal even if it is ignored, as SIGHUP is after `nohup`.

@@ -76,7 +76,8 @@ impl Terminal {
 
     /// Returns the loan, unless the shell has taken the terminal meanwhile. The command may have passed it to a group that has ended.
     fn current_loan(&self) -> Option<(&File, &Loan)> {
-        let (file, loan) = (self.file.as_ref()?, self.loan.as_ref()?);
+        let file = self.file.as_ref()?;
+        let loan = self.loan.as_ref()?;
         let foreground = tcgetpgrp(file).ok()?;
         let has_ended = test_kill_process_group(foreground) == Err(Errno::SRCH);
         (foreground == loan.group || has_ended).then_some((file, loan))
