@@ -27,7 +27,7 @@ TEST_ALL := $(TEST) --workspace --all-features
 # CI transcodes the first of these films with the ffmpeg of the host, and the others with the oldest and the newest one.
 # `make test-full` transcodes all films with those two, and `make soak` repeats them with each codec and package.
 FILM := the_test_film_keeps
-VERSION_FILMS := the_picture_can_start_just_before a_last_frame_of_one_millisecond frames_that_share_a_time unusual_tags
+VERSION_FILMS := the_picture_can_start_just_before a_last_frame_of_one_millisecond frames_that_share_a_time unusual_tags a_chunk_that_changes_after
 CGROUP_TEST := a_daemon_cannot_outrun_its_end_in_a_control_group
 AS_SKIPS := sed -n 's/\(.*\): test$$/--skip \1/p'
 NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is running' >&2; exit 116; }

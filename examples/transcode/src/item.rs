@@ -8,21 +8,23 @@
 //! | 75 | this host cannot run any item, for example without ffmpeg |
 //! | 1 | another failure of this host: another attempt may succeed |
 
+mod package;
+mod split;
+
+use crate::ffmpeg::probe::{self, DecodedSound};
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
 use crate::film::encode::{self, Encoded};
-use crate::film::join::{self, Parts};
 use crate::film::plan::{Chunk, Plan};
 use crate::film::recipe::Recipe;
 use crate::film::settings::{Package, Settings};
-use crate::film::summary::Summary;
 use crate::film::tracks::Track;
-use crate::film::{extras, plan_film, split};
+use crate::film::verdict::ChunkVerdict;
 pub use crate::json::read_json;
 use crate::json::write_json;
 use serde::{Deserialize, Serialize};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Exit code for input that no attempt can transcode (EX_DATAERR of sysexits.h).
 pub const EXIT_UNREADABLE: u8 = 65;
@@ -35,7 +37,7 @@ pub const SPLIT: &str = "split";
 pub const ENCODE: &str = "encode";
 /// The stage that joins them.
 pub const PACKAGE: &str = "package";
-/// The file with the [`Summary`]. It is the only result of a run that is not a part of the film.
+/// The file with the [`Summary`](crate::film::summary::Summary). It is the only result of a run that is not a part of the film.
 pub const SUMMARY_FILE: &str = "summary.json";
 /// The file of an output directory that becomes the payload of the next job.
 const PAYLOAD_FILE: &str = "result.json";
@@ -85,7 +87,7 @@ impl AudioSource {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Piece {
-    /// The summary and the files of [`extras`], which are passed on.
+    /// The summary and the files of [`extras`](crate::film::extras), which are passed on.
     Extras,
     /// An audio track.
     Audio {
@@ -119,6 +121,9 @@ pub enum Made {
     Audio {
         /// Its stream and its start.
         source: AudioSource,
+        /// Set if the result was decoded without an error.
+        #[doc(hidden)]
+        verdict: Option<DecodedSound>,
     },
     /// A chunk.
     Chunk {
@@ -128,6 +133,9 @@ pub enum Made {
         frames: u32,
         /// The result for each rendition.
         encoded: Vec<Encoded>,
+        /// Set if they were compared with the source.
+        #[doc(hidden)]
+        verdict: Option<Box<ChunkVerdict>>,
     },
 }
 
@@ -199,99 +207,14 @@ impl Contract {
 pub fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
     let tools = &tools.clone().reporting_to(contract.progress.clone());
     match &*contract.stage {
-        SPLIT => split_film(tools, contract),
+        SPLIT => split::run(tools, contract),
         ENCODE => encode_piece(tools, contract),
-        PACKAGE => package(tools, contract),
+        PACKAGE => package::run(tools, contract),
         _ => Err(Failure::unreadable(format!(
             "the job does not belong to the stage {SPLIT}, {ENCODE} or {PACKAGE} of a pipeline; \
              start a film with `transcode run`"
         ))),
     }
-}
-
-fn split_film(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
-    let request: Request = read_json(&contract.item)?;
-    let settings = request.final_settings();
-    let (source, items) = (contract.input()?, contract.items()?);
-    let mut plan = plan_film(tools, &source, &settings)?;
-    let recipe = Recipe::new(&plan, &settings)?;
-    // It is on the same disk as the items, so that they are not copied.
-    let scratch = tempfile::tempdir_in(&contract.outputs);
-    let scratch = scratch.map_err(cannot("write to", &contract.outputs))?;
-    let dir = &tool::absolute(scratch.path())?;
-    let original = plan.clone();
-    let (tracks, chunk_files) = tool::both(
-        || emit_audio(tools, &source, &original, &settings, dir, &items),
-        || split::pictures(tools, &source, &mut plan, dir),
-    );
-    let (tracks, chunk_files) = (tracks?, chunk_files?);
-    if let Some(number) = request.spoil {
-        let file = chunk_files.get(number);
-        let file =
-            file.ok_or_else(|| Failure::unreadable(format!("there is no chunk {number}")))?;
-        fs::write(file, "this is no film").map_err(cannot("write", file))?;
-    }
-    let mut files = extras::extract(tools, &source, &plan, recipe.settings.package(), dir)?;
-    let summary = Summary {
-        plan,
-        recipe,
-        encoded: Vec::new(),
-        join: None,
-    };
-    files.push(dir.join(SUMMARY_FILE));
-    write_json(&dir.join(SUMMARY_FILE), &summary)?;
-
-    // These items are written in place, because another attempt may choose another container for the chunks.
-    write_item(&items.join(item_name(tracks)), &Piece::Extras, &files)?;
-    let chunks = summary.plan.chunks.into_iter().zip(chunk_files);
-    for (number, (chunk, file)) in chunks.enumerate() {
-        let piece = Piece::Chunk {
-            number,
-            frames: chunk.frames,
-            chunk,
-            recipe: Box::new(summary.recipe.clone()),
-        };
-        write_item(&items.join(item_name(tracks + 1 + number)), &piece, &[file])?;
-    }
-    Ok(())
-}
-
-/// Prepares an item for each audio track in `dir`, renames it into `items`, and returns the number of tracks. Each track is
-/// one long job, which can thus start while the pictures are still being split.
-fn emit_audio(
-    tools: &Tools,
-    source: &Path,
-    plan: &Plan,
-    settings: &Settings,
-    dir: &Path,
-    items: &Path,
-) -> Result<usize, Failure> {
-    let files = split::audio(tools, source, plan, dir)?;
-    for (at, (track, file)) in plan.streams.audio.iter().zip(files).enumerate() {
-        let piece = Piece::Audio {
-            number: at + 1,
-            kbps: encode::audio_kbps(settings.audio_kbps, track.channels),
-            source: AudioSource::new(plan, track),
-        };
-        let (draft, item) = (dir.join(item_name(at)), items.join(item_name(at)));
-        write_item(&draft, &piece, &[file])?;
-        fs::rename(draft, &item).map_err(cannot("write", &item))?;
-    }
-    Ok(plan.streams.audio.len())
-}
-
-fn item_name(at: usize) -> String {
-    format!("{at:06}")
-}
-
-/// Creates the directory of an item, and moves its files into it.
-fn write_item(item: &Path, piece: &Piece, files: &[PathBuf]) -> Result<(), Failure> {
-    fs::create_dir(item).map_err(cannot("create", item))?;
-    for file in files {
-        let to = item.join(file.file_name().unwrap_or_default());
-        fs::rename(file, &to).map_err(cannot("write", &to))?;
-    }
-    write_json(&item.join(PAYLOAD_FILE), piece)
 }
 
 fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
@@ -305,112 +228,27 @@ fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
             Made::Extras
         }
         Piece::Audio { kbps, source, .. } => {
-            encode::audio(tools, kbps, &contract.input()?, &outputs.join("audio.m4a"))?;
-            Made::Audio { source }
+            let file = tool::absolute(&outputs.join("audio.m4a"))?;
+            encode::audio(tools, kbps, &contract.input()?, &file)?;
+            let verdict = probe::decode_sound(tools, &file)?;
+            Made::Audio { source, verdict }
         }
         Piece::Chunk {
             number,
             frames,
             chunk,
             recipe,
-        } => Made::Chunk {
-            number,
-            frames,
-            encoded: encode::chunk(tools, &recipe, &chunk, &contract.input()?, outputs)?,
-        },
-    };
-    write_json(&outputs.join(PAYLOAD_FILE), &made)
-}
-
-fn package(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
-    let manifest = contract.manifest.as_deref().ok_or_else(|| {
-        Failure::unreadable("WORK_MANIFEST_FILE is missing: the last stage must be a join")
-    })?;
-    let text = fs::read_to_string(manifest).map_err(cannot("read", manifest))?;
-    let (mut summary, parts) = read_manifest(&text)?;
-    let items = contract.items()?;
-    join::join(tools, &summary.plan, &summary.recipe, &parts, &items)?;
-    summary.join = Some(contract.job.clone());
-    write_json(&items.join(SUMMARY_FILE), &summary)
-}
-
-/// One line of the manifest: the outputs of one job that encoded.
-#[derive(Debug, Deserialize)]
-struct ManifestLine {
-    payload: Made,
-    inputs: Vec<ManifestFile>,
-}
-
-#[derive(Debug, Deserialize)]
-struct ManifestFile {
-    uri: String,
-    path: PathBuf,
-}
-
-impl ManifestFile {
-    fn name(&self) -> &str {
-        self.uri.rsplit('/').next().unwrap_or_default()
-    }
-}
-
-impl ManifestLine {
-    fn file(&self, name: &Path) -> Result<PathBuf, Failure> {
-        let file = self.inputs.iter().find(|it| Path::new(it.name()) == name);
-        let missing = || Failure::unreadable(format!("a job left no {}", name.display()));
-        Ok(file.ok_or_else(missing)?.path.clone())
-    }
-}
-
-/// Returns the summary with the results of the chunks, and the files. The lines are in the order of the split.
-fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
-    let invalid = |error| Failure::unreadable(format!("the manifest is invalid: {error}"));
-    let lines = text
-        .lines()
-        .map(|line| serde_json::from_str(line).map_err(invalid));
-    let mut lines: Vec<ManifestLine> = lines.collect::<Result<_, _>>()?;
-    let at = lines.iter().position(|line| line.payload == Made::Extras);
-    let at = at.ok_or_else(|| Failure::unreadable("the manifest does not contain the plan"))?;
-    let extras = lines.remove(at);
-    if lines.iter().any(|line| line.payload == Made::Extras) {
-        return Err(Failure::unreadable(
-            "the join has received several films; add by = \"input\" to the stage package, or use `transcode run`",
-        ));
-    }
-    let mut summary: Summary = read_json(&extras.file(Path::new(SUMMARY_FILE))?)?;
-    let renditions = &summary.recipe.renditions;
-    let mut parts = Parts::default();
-    let named = |file: &ManifestFile| (file.name().to_owned(), file.path.clone());
-    parts.extras = extras.inputs.iter().map(named).collect();
-    parts.renditions = vec![Vec::new(); renditions.len()];
-    summary.encoded = vec![Vec::new(); renditions.len()];
-    let mut expected = 0;
-    for line in &lines {
-        match &line.payload {
-            Made::Audio { source } => {
-                let track = summary.plan.streams.audio.get(parts.audio.len());
-                if track.map(|track| AudioSource::new(&summary.plan, track)) != Some(*source) {
-                    return Err(Failure::unreadable(
-                        "an audio track does not match the plan, because two attempts of the split read the film \
-                         differently; give all workers the same ffmpeg, and add --again",
-                    ));
-                }
-                parts.audio.push(line.file(Path::new("audio.m4a"))?);
-            }
+        } => {
+            let input = contract.input()?;
+            let (encoded, verdict) =
+                encode::checked_chunk(tools, &recipe, &chunk, &input, outputs)?;
             Made::Chunk {
-                number, encoded, ..
-            } if *number == expected => {
-                for (at, (rendition, encoded)) in renditions.iter().zip(encoded).enumerate() {
-                    parts.renditions[at].push(line.file(&encode::part(Path::new(""), rendition))?);
-                    summary.encoded[at].push(*encoded);
-                }
-                expected += 1;
-            }
-            _ => {
-                return Err(Failure::unreadable(format!(
-                    "the manifest does not continue with chunk {expected}; a film cannot be joined without a job"
-                )));
+                number,
+                frames,
+                encoded,
+                verdict: verdict.map(Box::new),
             }
         }
-    }
-    Ok((summary, parts))
+    };
+    write_json(&outputs.join(PAYLOAD_FILE), &made)
 }

@@ -7,6 +7,7 @@ use crate::film::mp4::GalleryTags;
 use crate::film::settings::{Package, Settings};
 use crate::film::summary::Summary;
 use crate::film::tracks::Selection;
+use crate::film::verify::Survey;
 use crate::film::{losses, recipe, verify};
 use crate::item::Request;
 use crate::job::start::{Film, find_film};
@@ -17,6 +18,22 @@ use crate::say::Teller;
 use quorate_work_queue::Blobs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+use tokio::task::JoinHandle;
+
+/// The part of the checks that needs only the source.
+type SourceSurvey = Result<Option<Survey>, Failure>;
+
+/// Begins to read the source while the workers encode it, so that the checks take little time after the last job.
+pub(crate) fn survey(
+    tools: &Tools,
+    source: &Path,
+    settings: &Settings,
+) -> JoinHandle<SourceSurvey> {
+    let tools = tools.clone();
+    let source = source.to_owned();
+    let tracks = settings.tracks.clone();
+    tokio::task::spawn_blocking(move || Survey::of_source(&tools, &source, &tracks))
+}
 
 /// Writes the tags that galleries read into the MP4 renditions in `dir`, unless they have them.
 pub(crate) fn add_gallery_tags(tools: &Tools, source: &Path, dir: &Path) -> Result<(), Failure> {
@@ -49,14 +66,16 @@ pub(crate) fn set_file_time(file: &Path, modified: SystemTime) {
 
 /// Runs all checks of the result in the directory `result`. `settings` are those of the request: the workers write the
 /// summary, so its settings must not decide what the checks accept. The result of an older worker first gets the tags that it
-/// does not write.
+/// does not write. Without the result of [`survey`], the source is read now.
 pub(crate) async fn check(
     tools: &Tools,
     source: &Path,
     result: &Path,
     summary: &Summary,
     settings: &Settings,
+    survey: Option<SourceSurvey>,
 ) -> anyhow::Result<verify::Verified> {
+    let verdicts = summary.verdicts.clone();
     let (tools, source) = (tools.clone(), source.to_owned());
     let (result, settings) = (result.to_owned(), settings.clone());
     let lacks_tags =
@@ -65,13 +84,9 @@ pub(crate) async fn check(
         if lacks_tags {
             add_gallery_tags(&tools, &source, &result)?;
         }
-        verify::verify(
-            &tools,
-            &source,
-            &result,
-            &settings.tracks,
-            settings.accept_damage,
-        )
+        let read_now = || Survey::of_source(&tools, &source, &settings.tracks);
+        let survey = || survey.unwrap_or_else(read_now);
+        verify::verify_with_verdicts(&tools, &source, &result, &settings, &verdicts, survey)
     })
     .await?;
     verified.checks.extend(summary.quality_checks());
@@ -170,6 +185,16 @@ impl Order {
     /// Fetches the result of a completed run, compares it with the source, and moves it to its destination. A result
     /// that fails a check gets another name, so that it does not replace a good one.
     pub async fn collect(&self, film: &Film, blobs: &Blobs) -> anyhow::Result<Account> {
+        self.collect_with(film, blobs, None).await
+    }
+
+    /// Like [`Self::collect`], with the result of [`survey`].
+    pub(crate) async fn collect_with(
+        &self,
+        film: &Film,
+        blobs: &Blobs,
+        survey: Option<SourceSurvey>,
+    ) -> anyhow::Result<Account> {
         let staging = self.destination.staging()?;
         let summary = film.fetch(blobs, staging.path()).await?;
         let mut jobs = film.jobs(None).await?;
@@ -185,6 +210,7 @@ impl Order {
             staging.path(),
             &summary,
             settings,
+            survey,
         )
         .await?;
         let mut destination = self.destination_for(package).await?;

@@ -153,6 +153,7 @@ pub async fn transcode(
     });
 
     teller.step("Transcoding");
+    let survey = crate::order::survey(tools, &order.source, &order.request.settings);
     teller.start_bar();
     let patience = Duration::from_secs(options.patience);
     let mut advice_time = Some(Instant::now() + ADVICE_DELAY);
@@ -172,7 +173,9 @@ pub async fn transcode(
     followed?;
 
     teller.step("Is the film complete?");
-    let account = order.collect(&film, blobs).await?;
+    let account = order
+        .collect_with(&film, blobs, Some(survey.await?))
+        .await?;
     teller.line(report::checks(&account.checks));
 
     teller.step("Account");

@@ -91,19 +91,24 @@ impl Teller {
 
     /// Shows a progress bar, if standard error is a terminal.
     pub fn start_bar(&mut self) {
-        let bar = ProgressBar::new(0);
-        let style = "    {wide_bar} {pos}/{len} jobs done, {msg}";
+        let bar = ProgressBar::new(1);
+        let style = "    {wide_bar} {msg}";
         if let Ok(style) = ProgressStyle::with_template(style) {
             bar.set_style(style);
         }
         self.bar = bar;
     }
 
-    /// Updates the bar.
+    /// Updates the bar. It stays empty while the number of `jobs` is 0, which means unknown.
     pub fn set_bar(&self, done: u64, jobs: u64, message: impl Into<String>) {
-        self.bar.set_length(jobs);
-        self.bar.set_position(done);
-        self.bar.set_message(message.into());
+        let count = match (done, jobs) {
+            (0, 0) => String::new(),
+            (_, 0) => format!("{done} done, "),
+            _ => format!("{done}/{jobs} jobs done, "),
+        };
+        self.bar.set_length(jobs.max(1));
+        self.bar.set_position(done.min(jobs));
+        self.bar.set_message(count + &message.into());
     }
 
     /// Removes the bar.

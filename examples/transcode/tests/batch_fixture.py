@@ -26,12 +26,13 @@ from support import ROOT, TIMEOUT, Server, run, until
 __all__ = ["ROOT", "Case", "Command", "open_bucket", "open_case", "packets", "run", "until"]
 
 # A hold lasts longer than any timeout, so that it cannot hide an ffmpeg that survives its worker.
+# The first `-frames:v` is that of the encoder. Later ones belong to further outputs of the same call.
 WRAPPER = """#!/bin/sh
 control={control}
 echo $$ >> "$control/pids"
 case "$*" in *' -frames:v '*' libx264 '*)
     for word; do
-        case $previous in -frames:v) rate=$word ;; -i) input=$word ;; esac
+        case $previous in -frames:v) rate=${{rate:-$word}} ;; -i) input=$word ;; esac
         previous=$word
     done
     number=1
@@ -155,7 +156,7 @@ class Case:
         for link in (self.control / "encodes").iterdir():
             link.unlink()
 
-    def start_cluster(self) -> None:
+    def start_cluster(self, slots: int = 1) -> None:
         server = Server(self.stack, "work-queue", self.base / "server")
         (self.base / "blobs").mkdir()
         self.env["QUORATE_BLOBS"] = f"file://{self.base}/blobs"
@@ -163,7 +164,8 @@ class Case:
         server.process, server.log = dev.process, dev.log.with_suffix(".err")
         until("the server is ready", server.is_ready)
         self.env["QUORATE_SERVERS"], self.connection = server.url, []
-        self.spawn(self.quorate, "work", "transcode", "--progress-total", "/frames", "--", self.transcode, "item")
+        options = f"--slots={slots}", "--progress-total=/frames"
+        self.spawn(self.quorate, "work", "transcode", *options, "--", self.transcode, "item")
 
     def encodes(self) -> Counter[int]:
         """Returns the number of started encodes for each frame rate."""

@@ -85,7 +85,7 @@ impl Batch<'_> {
             let checks = match self.options.skips_checks {
                 true => Vec::new(),
                 false => {
-                    order::check(&tools, &source, staging.path(), &summary, &self.settings)
+                    order::check(&tools, &source, staging.path(), &summary, &self.settings, None)
                         .await?
                         .checks
                 }

@@ -7,6 +7,7 @@ use crate::ffmpeg::{Failure, Tools};
 use crate::film::recipe::Recipe;
 use crate::film::settings::Settings;
 use crate::film::summary::Summary;
+use crate::film::verdict::Verdicts;
 use crate::film::{plan_film, test_film};
 use crate::job::{baseline, blocking};
 use crate::say::{self, Teller};
@@ -147,6 +148,7 @@ fn plan(tools: &Tools, film: PathBuf, settings: &Settings) -> Result<(PathBuf, S
         plan,
         encoded: Vec::new(),
         join: None,
+        verdicts: Verdicts::default(),
     };
     Ok((film, summary))
 }

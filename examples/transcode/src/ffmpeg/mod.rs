@@ -1,6 +1,7 @@
 //! Calls ffmpeg and ffprobe. It does not use the queue.
 
 pub(crate) mod frame_log;
+pub(crate) mod packets;
 pub mod probe;
 pub mod streams;
 pub mod tether;

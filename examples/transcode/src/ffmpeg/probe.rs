@@ -7,18 +7,25 @@
 
 mod damage;
 mod frames;
+mod listed;
 mod sound;
+mod stored;
 mod times;
 mod undecoded;
 
 pub(crate) use damage::decoding_errors;
+#[doc(hidden)]
+pub use sound::{DecodedSound, decode_sound};
+pub(crate) use stored::{StoredFile, StoredHeader};
 
 use super::streams::{Report, Streams, Video, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::property::Property;
 use crate::film::tracks::{Selection, Track};
 use damage::Signs;
-use frames::{VideoFrames, list_video, read_video, with_packets};
+use frames::{VideoFrames, read_video, with_packets};
+use listed::list_video;
+use sound::Sound;
 use std::path::Path;
 use std::process::Command;
 
@@ -77,6 +84,9 @@ pub struct Contents {
     pub from_packets: bool,
     /// The span of each audio track in `streams`.
     pub audio: Vec<AudioSpan>,
+    /// Those of these tracks that were decoded without an error.
+    #[doc(hidden)]
+    pub decoded_sounds: Vec<DecodedSound>,
     /// The start of each cue of each subtitle track, in seconds.
     pub cues: Vec<Vec<f64>>,
     /// The part before the first frame, in seconds: sound, and pictures that refer to others before the start of a
@@ -113,14 +123,18 @@ pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
 /// of a frame. If reading stops before the announced end and there is a sign of damage, the file is incomplete instead.
 pub fn read_tracks(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Contents, Failure> {
     let report = Report::read(tools, file)?;
-    examine(tools, file, &report, tracks, false, None)
+    examine(tools, file, &report, tracks, Decoding::ALL)
 }
 
 /// Reads a file like [`read_tracks`], but decodes only the key frames if the packets show all frames. The caller must then
 /// confirm that each packet is decoded to a frame without an error. See [`Contents::from_packets`].
 pub fn read_for_plan(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Contents, Failure> {
     let report = Report::read(tools, file)?;
-    examine(tools, file, &report, tracks, true, None)
+    let decoding = Decoding {
+        try_packets: true,
+        ..Decoding::ALL
+    };
+    examine(tools, file, &report, tracks, decoding)
 }
 
 /// Returns the same as [`read_tracks`] to a caller that decodes the picture anyway. For a common format, it calls
@@ -139,9 +153,31 @@ pub(crate) fn read_with_decoder(
     };
     let decoded = frames.and_then(|frames| with_packets(tools, file, frames));
     let is_plain = decoded.is_some();
-    let contents = examine(tools, file, &report, tracks, false, decoded)?;
+    let decoding = Decoding {
+        video: decoded,
+        ..Decoding::ALL
+    };
+    let contents = examine(tools, file, &report, tracks, decoding)?;
     let is_replaced = is_plain && !contents.untimed;
     Ok((contents, is_replaced))
+}
+
+/// What [`examine`] need not decode.
+struct Decoding<'a> {
+    /// Whether the frames may be taken from the packets.
+    try_packets: bool,
+    /// The frames, if they are known.
+    video: Option<VideoFrames>,
+    /// Returns an audio track if it is known.
+    known_sound: &'a (dyn Fn(&Track) -> Option<Sound> + Sync),
+}
+
+impl Decoding<'_> {
+    const ALL: Self = Self {
+        try_packets: false,
+        video: None,
+        known_sound: &|_| None,
+    };
 }
 
 fn examine(
@@ -149,9 +185,13 @@ fn examine(
     file: &Path,
     report: &Report,
     tracks: &Selection,
-    try_packets: bool,
-    decoded: Option<VideoFrames>,
+    decoding: Decoding<'_>,
 ) -> Result<Contents, Failure> {
+    let Decoding {
+        try_packets,
+        video: decoded,
+        known_sound,
+    } = decoding;
     let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
     let delay = report.h264_delay();
@@ -165,15 +205,20 @@ fn examine(
             false => Ok((video, errors)),
         }
     };
-    let read_sound = |track: &mut Track| sound::read(tools, file, track);
+    let read_sound = |track: &mut Track| match known_sound(track) {
+        Some(sound) => Ok((Some(sound), Errors::default())),
+        None => sound::read(tools, file, track),
+    };
     let (sounds, pictures) = tool::both(
         || Vec::from_iter(streams.audio.iter_mut().map(read_sound)),
         || {
             if let Some(video) = decoded {
                 return Ok(((video, Errors::default()), false));
             }
-            let delay = delay.filter(|_| try_packets);
-            match delay.and_then(|delay| list_video(tools, file, delay)) {
+            match try_packets
+                .then(|| list_video(tools, file, report))
+                .flatten()
+            {
                 Some(video) => Ok(((video, Errors::default()), true)),
                 None => read_all(true).map(|read| (read, false)),
             }
@@ -213,6 +258,7 @@ fn examine(
     let start = video.start_packets();
     let mut signs = Signs::new(tools, file, report);
     let mut audio = Vec::new();
+    let mut decoded_sounds = Vec::new();
     let mut sound_end_s = f64::NEG_INFINITY;
     for (track, sound) in std::mem::take(&mut streams.audio).into_iter().zip(sounds) {
         let (sound, errors) = sound?;
@@ -223,6 +269,7 @@ fn examine(
         signs.compare_end("sound", report.end_s(track.index), sound.stored_end_s);
         sound_end_s = sound_end_s.max(sound.stored_end_s);
         audio.push(sound.span);
+        decoded_sounds.extend(sound.decoded);
         streams.audio.push(track);
     }
     if streams.audio.is_empty() && streams.properties.remove(&Property::UnusableAudio) {
@@ -269,6 +316,7 @@ fn examine(
         has_equal_times,
         from_packets,
         audio,
+        decoded_sounds,
         skipped_s,
         damage,
         ends_abruptly,

@@ -88,6 +88,10 @@ pub struct Streams {
     /// Whether the film has subtitles, but none that was requested.
     #[serde(default)]
     pub has_other_subtitles: bool,
+    /// Whether the container replaces the header of the decoder within the film. The first header does not show that.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub changes_header: bool,
 }
 
 impl Streams {
@@ -287,6 +291,11 @@ impl Report {
         })
     }
 
+    /// The number of the picture among the streams.
+    pub(super) fn video_index(&self) -> Option<usize> {
+        Some(self.of_type("video").next()?.0)
+    }
+
     /// The codec of the picture.
     pub(super) fn codec(&self) -> Option<&str> {
         Some(&self.of_type("video").next()?.1.codec_name)
@@ -326,12 +335,16 @@ impl Report {
         })
     }
 
-    /// If the picture is H.264 in MP4 or Matroska, which store one frame in each packet, returns the number of frames
-    /// by which its decoder reorders at the start.
-    pub(super) fn h264_delay(&self) -> Option<usize> {
+    /// If the file is MP4 or Matroska, which store one frame in each packet, returns the number of frames by which the
+    /// decoder of the picture reorders at the start.
+    pub(super) fn delay(&self) -> Option<usize> {
         let (_, video) = self.of_type("video").next()?;
-        let is_known = video.codec_name == "h264" && matches!(self.container(), "mov" | "matroska");
-        is_known.then_some(video.has_b_frames)
+        matches!(self.container(), "mov" | "matroska").then_some(video.has_b_frames)
+    }
+
+    /// Returns [`Self::delay`] if the picture is H.264.
+    pub(super) fn h264_delay(&self) -> Option<usize> {
+        self.delay().filter(|_| self.codec() == Some("h264"))
     }
 
     /// Whether the picture has a codec and a container that results can have.
@@ -463,6 +476,7 @@ impl Report {
             missing_tracks: Vec::new(),
             has_other_audio: false,
             has_other_subtitles: false,
+            changes_header: false,
         };
         self.add_chosen_tracks(chosen, &mut streams);
         Ok(streams)

@@ -213,6 +213,26 @@ impl Appearance {
             .is_some_and(|matrix| UNSCALABLE_MATRICES.contains(&matrix))
     }
 
+    /// Returns the matrix that a result states.
+    pub(crate) fn result_matrix(&self) -> Option<&str> {
+        if self.rgb {
+            Some(MATRIX_FROM_RGB)
+        } else {
+            self.matrix.as_deref()
+        }
+    }
+
+    /// Returns the appearance with which the checks read a result of this source.
+    pub(crate) fn of_result(&self) -> Self {
+        Self {
+            crop: None,
+            is_orientation_unreported: false,
+            // The result must state its own matrix.
+            matrix: self.matrix.clone().filter(|_| self.has_unscalable_matrix()),
+            ..self.clone()
+        }
+    }
+
     /// The filters that convert pictures to a rendition, with 10 bits if it is `deep`.
     pub fn filters(&self, rendition: &Rendition, deep: bool) -> Vec<String> {
         let (width, height, kept) = (rendition.width, rendition.height, rendition.fields);
@@ -240,14 +260,10 @@ impl Appearance {
         if let Some(shape) = self.shape().or(Ratio::new(1, 1)) {
             filters.push(format!("setsar={shape}:max=65535"));
         }
-        let matrix = match self.rgb {
-            true => Some(MATRIX_FROM_RGB),
-            false => self.matrix.as_deref(),
-        };
         let unknown = "unknown";
         filters.push(format!(
             "setparams=range=tv:colorspace={}:color_trc={}:color_primaries={}:field_mode={}",
-            matrix.unwrap_or(unknown),
+            self.result_matrix().unwrap_or(unknown),
             self.transfer.as_deref().unwrap_or(unknown),
             self.primaries.as_deref().unwrap_or(unknown),
             kept.map_or("prog", FieldOrder::name),

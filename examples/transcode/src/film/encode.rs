@@ -1,5 +1,12 @@
 //! Encodes one chunk in all renditions, or one audio track.
 
+mod check;
+mod sound;
+mod units;
+
+pub(crate) use sound::{Sampling, aac_options};
+pub use sound::{audio, audio_kbps};
+
 use super::appearance::Orientation;
 use super::cause::Cause;
 use super::codec::{self, Rate};
@@ -8,14 +15,18 @@ use super::mp4::{self, Header};
 use super::plan::Chunk;
 use super::quality::{self, Quality};
 use super::recipe::Recipe;
+use super::verdict::ChunkVerdict;
 use crate::ffmpeg::{Failure, Tools};
 use crate::ffmpeg::{probe, tool};
+use check::Tap;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The option of ffmpeg with which the H.264 decoder returns all pictures of a short chunk that begins with an open group.
 pub(super) const SHOW_ALL: [&str; 2] = ["-flags", "+output_corrupt"];
+/// The option with which the HEVC decoder reports a slice that it abandons. It then also drops a picture for a harmless fault.
+const STRICT_DECODER: [&str; 2] = ["-err_detect", "+explode"];
 /// The option that gives each frame a duration. Newer versions of ffmpeg know none if the rate varies, and would hide the last
 /// frame with the edit list. The join sets the real durations.
 const LASTING_FRAMES: [&str; 2] = ["-bsf:v", r"setts=pts=PTS:dts=DTS:duration=max(DURATION\,1)"];
@@ -48,6 +59,18 @@ pub fn chunk(
     input: &Path,
     dir: &Path,
 ) -> Result<Vec<Encoded>, Failure> {
+    Ok(checked_chunk(tools, recipe, chunk, input, dir)?.0)
+}
+
+/// Like [`chunk`]. Also compares the renditions with the source, if the recipe asks for that and their frames are plain.
+#[doc(hidden)]
+pub fn checked_chunk(
+    tools: &Tools,
+    recipe: &Recipe,
+    chunk: &Chunk,
+    input: &Path,
+    dir: &Path,
+) -> Result<(Vec<Encoded>, Option<ChunkVerdict>), Failure> {
     let (input, dir) = (&tool::absolute(input)?, &tool::absolute(dir)?);
     let encoder = Encoder {
         tools,
@@ -60,10 +83,15 @@ pub fn chunk(
     // The renditions that are still to be encoded, and their steps above the requested quality.
     let mut pending: Vec<(usize, u32)> = (0..renditions.len()).map(|at| (at, 0)).collect();
     let rate = |(at, boost): (usize, u32)| codec::rate(recipe, &renditions[at], boost);
+    let mut tap = None;
     while !pending.is_empty() {
         let outputs = pending.iter().map(|it| (&renditions[it.0], rate(*it)));
         let outputs: Vec<_> = outputs.collect();
-        encoder.encode(&outputs, dir, |_| {})?;
+        if recipe.checks_chunks && results.iter().all(|result| result.tries == 0) {
+            tap = encoder.encode_with_tap(&outputs, dir)?;
+        } else {
+            encoder.encode(&outputs, dir, |_| {})?;
+        }
         for (at, _) in &pending {
             let file = part(dir, &renditions[*at]);
             let header = Header::read(&file)?;
@@ -96,7 +124,8 @@ pub fn chunk(
         });
         pending = again.collect();
     }
-    Ok(results)
+    let verdict = tap.map(|tap| encoder.check(&tap, dir)).transpose()?;
+    Ok((results, verdict.flatten()))
 }
 
 /// Encodes a range of frames of one file.
@@ -119,10 +148,42 @@ impl Encoder<'_> {
         dir: &Path,
         more: impl Fn(&mut Command),
     ) -> Result<(), Failure> {
+        self.encode_passes(&[], outputs, dir, more).map(drop)
+    }
+
+    /// Like [`Self::encode`], and returns the decoded frames of the source unless ffmpeg has printed an error.
+    fn encode_with_tap(
+        &self,
+        outputs: &[(&Rendition, Rate)],
+        dir: &Path,
+    ) -> Result<Option<Tap>, Failure> {
+        let tap = Tap::new()?;
+        let appearance = &self.recipe.video.appearance;
+        let is_strict = self.recipe.source_codec == "hevc";
+        let options: &[&str] = if is_strict { &STRICT_DECODER } else { &[] };
+        let attach = |command: &mut Command| tap.attach_to_source(command, appearance);
+        match self.encode_passes(options, outputs, dir, attach) {
+            Ok(0) => Ok(Some(tap)),
+            Ok(_) if !is_strict => Ok(None),
+            // Neither the further outputs nor the strict decoder must be the reason for which a film is refused.
+            Ok(_) | Err(Failure::Unreadable(_)) => self.encode(outputs, dir, |_| {}).map(|()| None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Returns the number of errors that ffmpeg has printed without failing.
+    fn encode_passes(
+        &self,
+        decoder_options: &[&str],
+        outputs: &[(&Rendition, Rate)],
+        dir: &Path,
+        more: impl Fn(&mut Command),
+    ) -> Result<usize, Failure> {
+        let mut errors = 0;
         let statistics = tool::scratch()?;
         let has_two = (outputs.iter()).any(|(_, rate)| matches!(rate, Rate::Average(_)));
         for pass in if has_two { 1..=2 } else { 2..=2 } {
-            let mut command = self.decode();
+            let mut command = self.decode(decoder_options);
             command.current_dir(statistics.path());
             for (rendition, rate) in outputs {
                 command
@@ -141,13 +202,13 @@ impl Encoder<'_> {
             if pass == 2 {
                 more(&mut command);
             }
-            run_decoder(command, self.recipe.from_packets)?;
+            errors += count_errors(command, self.recipe.from_packets)?;
         }
-        Ok(())
+        Ok(errors)
     }
 
     fn measure(&self, outputs: &[(&Rendition, Rate)], dir: &Path) -> Result<Vec<Quality>, Failure> {
-        let mut command = self.decode();
+        let mut command = self.decode(&[]);
         let threads = self.recipe.settings.threads.to_string();
         command.args(["-filter_complex_threads", &threads]);
         for (rendition, _) in outputs {
@@ -158,12 +219,13 @@ impl Encoder<'_> {
         quality::measure(command, &filters.collect::<Vec<_>>())
     }
 
-    fn decode(&self) -> Command {
+    fn decode(&self, options: &[&str]) -> Command {
         let threads = self.recipe.settings.threads.to_string();
         let mut command = self.tools.ffmpeg();
         command
             .args(["-filter_threads", &threads, "-threads", &threads])
             .args(SHOW_ALL)
+            .args(options)
             .args(["-fflags", "+genpts", "-noautorotate", "-copyts", "-i"])
             .arg(self.input);
         command
@@ -176,6 +238,19 @@ impl Encoder<'_> {
         if self.recipe.from_packets {
             // Only a decoder shows that the times contradict the order of the pictures. The chunk then lacks a frame.
             filters.push("select='not(lte(pts,prev_pts))'".to_owned());
+            // A frame of the next group, or one that an edit list hides, must not take the place of a missing one.
+            let chunk = self.chunk;
+            let packets = chunk
+                .end_packet
+                .map(|end| end.saturating_sub(chunk.first_packet));
+            if packets.is_none_or(|packets| packets > chunk.frames) {
+                // The filter rounds to a tick, and excludes the frame at that time.
+                let length_s = match self.recipe.constant_rate {
+                    Some(rate) => (f64::from(chunk.frames) - 0.5) / rate.value(),
+                    None => chunk.length_us as f64 / 1e6,
+                };
+                filters.push(format!("trim=end={:.6}", first_s + length_s));
+            }
         }
         filters.extend(appearance.filters(rendition, self.recipe.is_deep()));
         // Frames are not counted, because the count starts again if the source changes its size. With a constant rate,
@@ -189,12 +264,18 @@ impl Encoder<'_> {
 /// Runs an ffmpeg that decodes pictures of the source. If the plan was made `from_packets`, nothing has decoded them before,
 /// so an error of the decoder rejects the film.
 pub(super) fn run_decoder(command: Command, from_packets: bool) -> Result<(), Failure> {
-    let mut errors = tool::lines(command, |_| {})?.first;
-    errors.retain(|text| text.starts_with("[h264]"));
+    count_errors(command, from_packets).map(drop)
+}
+
+/// Like [`run_decoder`], and returns the number of errors that do not reject the film.
+fn count_errors(command: Command, from_packets: bool) -> Result<usize, Failure> {
+    let printed = tool::lines(command, |_| {})?;
+    let mut errors = printed.first;
+    errors.retain(|text| text.starts_with("[h264]") || text.starts_with("[hevc]"));
     errors.truncate(probe::ERRORS_MAX);
     match from_packets && !errors.is_empty() {
         true => Err(Cause::Damaged.refusal(probe::decoding_errors("picture", &errors))),
-        false => Ok(()),
+        false => Ok(printed.count),
     }
 }
 
@@ -202,25 +283,4 @@ pub(super) fn run_decoder(command: Command, from_packets: bool) -> Result<(), Fa
 /// open, or if the chunk starts at a scene cut.
 pub(super) fn trim(first_s: f64, guard_us: i64) -> String {
     format!("trim=start={:.6}", first_s - guard_us as f64 / 1e6)
-}
-
-/// Encodes an audio track, a file of the split, into `output` (MP4).
-pub fn audio(tools: &Tools, kbps: u32, input: &Path, output: &Path) -> Result<(), Failure> {
-    let mut command = tools.ffmpeg();
-    command
-        .arg("-i")
-        .arg(input)
-        // AAC describes other layouts in a way that browsers do not support.
-        .args([
-            "-af",
-            "aformat=channel_layouts=mono|stereo|3.0|4.0|5.0|5.1|7.1",
-        ])
-        .args(["-c:a", "aac", "-b:a", &format!("{kbps}k"), "-f", "mp4"])
-        .arg(output);
-    tool::run(command)
-}
-
-/// Returns the bit rate of a track, if a pair of channels has `pair_kbps`.
-pub fn audio_kbps(pair_kbps: u32, channels: u32) -> u32 {
-    pair_kbps.saturating_mul(channels.div_ceil(2).max(1))
 }

@@ -252,7 +252,7 @@ impl Joiner<'_> {
             if *first.get_or_insert_with(|| configuration.clone()) != configuration {
                 return Err(Failure::unreadable(format!(
                     "chunk {at} of {rendition} was encoded with another configuration than the first chunk; \
-                     give all workers the same ffmpeg and encoders"
+                     give all workers the same transcode, ffmpeg and encoders, and add --again"
                 )));
             }
             let name = format!("{rendition}-{at}.mp4");
@@ -262,7 +262,8 @@ impl Joiner<'_> {
         }
         write(&self.scratch.join(LIST), &list)?;
         let mut command = self.ffmpeg();
-        command.args(["-f", "concat", "-i", LIST]);
+        // The conversion would add the configuration to each key frame of H.264, so it would no longer be the checked packet.
+        command.args(["-f", "concat", "-auto_convert", "0", "-i", LIST]);
         Ok(command)
     }
 

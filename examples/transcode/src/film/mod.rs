@@ -27,6 +27,8 @@ pub mod sync;
 pub mod tags;
 pub mod test_film;
 pub mod tracks;
+#[doc(hidden)]
+pub mod verdict;
 pub mod verify;
 
 use crate::ffmpeg::{Failure, Tools, probe};

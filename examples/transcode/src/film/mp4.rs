@@ -22,6 +22,8 @@ use std::path::Path;
 const TABLE_BYTES_MAX: u64 = 256 << 20;
 /// The bytes of a visual sample entry before its boxes.
 const VISUAL_ENTRY_BYTES: usize = 78;
+/// The bytes of the configuration of HEVC before its arrays of parameter sets (ISO/IEC 14496-15).
+const HEVC_FIELDS_BYTES: usize = 23;
 /// The type of the box in which MP4 stores XMP.
 const XMP_UUID: u128 = 0xbe7a_cfcb_97a9_42e8_9c71_9994_91e3_afac;
 
@@ -68,6 +70,29 @@ impl Header {
                 configuration: (kind, configuration.to_vec()),
             })
         })
+    }
+
+    /// Returns the configuration without the marks that it has all parameter sets of HEVC. Newer versions of ffmpeg set
+    /// them when they copy a track for the devices of Apple.
+    pub(crate) fn unmarked_configuration(&self) -> Option<Vec<u8>> {
+        let (kind, bytes) = &self.configuration;
+        let mut bytes = bytes.clone();
+        if kind != b"hvcC" {
+            return Some(bytes);
+        }
+        let length =
+            |bytes: &[u8], offset| Some(usize::from(u16::from_be_bytes(at(bytes, offset)?)));
+        let mut offset = HEVC_FIELDS_BYTES;
+        while offset < bytes.len() {
+            // An array has the mark and its type, the number of its units, and then each unit after its length.
+            bytes[offset] &= 0x7f;
+            let units = length(&bytes, offset + 1)?;
+            offset += 3;
+            for _ in 0..units {
+                offset += 2 + length(&bytes, offset)?;
+            }
+        }
+        Some(bytes)
     }
 
     /// Returns the name by which a player decides whether it supports the track (RFC 6381).

@@ -8,7 +8,7 @@
 
 use super::ratio::Ratio;
 use super::tags::{self, Tags};
-use crate::ffmpeg::probe::{Contents, Packet};
+use crate::ffmpeg::probe::{Contents, DecodedSound, Packet};
 use crate::ffmpeg::streams::{Chapter, Streams};
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +89,10 @@ pub struct Plan {
     /// Whether the frames were counted without decoding them, so that the encoders must detect damage.
     #[serde(default)]
     pub from_packets: bool,
+    /// Not a part of the plan: what its decode of the sound has found, for the checks.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub decoded_sounds: Vec<DecodedSound>,
     /// The cuts.
     pub chunks: Vec<Chunk>,
 }
@@ -189,6 +193,7 @@ pub fn plan(
         has_no_times: film.has_no_times,
         has_equal_times: film.has_equal_times,
         from_packets: film.from_packets,
+        decoded_sounds: film.decoded_sounds.clone(),
         chunks: chunks(&cuts, packets, &clock, length_us, frame_us),
     })
 }

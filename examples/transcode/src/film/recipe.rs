@@ -27,6 +27,14 @@ pub struct Recipe {
     /// Whether the encoders must detect damage. See [`Plan::from_packets`].
     #[serde(default)]
     pub from_packets: bool,
+    /// Whether the encoders compare their results with the source, because the client can probably use their verdicts.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub checks_chunks: bool,
+    /// The codec of the source, as ffprobe names it.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub source_codec: String,
     /// The renditions, the largest first.
     pub renditions: Vec<Rendition>,
     /// The settings of the user, with the form that the result gets.
@@ -42,6 +50,10 @@ impl Recipe {
             time_base: plan.time_base,
             constant_rate: plan.constant_rate,
             from_packets: plan.from_packets,
+            checks_chunks: has_plain_frames(plan)
+                && !settings.accept_damage
+                && !settings.skips_checks,
+            source_codec: plan.streams.codec.clone(),
             renditions: ladder::renditions(&plan.streams.video, settings),
             settings: settings.with_package(losses::package(&plan.streams, settings)),
         })
@@ -80,6 +92,16 @@ impl Recipe {
         }
         notes
     }
+}
+
+/// Whether the plan knows no reason why a packet of the film is not simply one of its frames.
+fn has_plain_frames(plan: &Plan) -> bool {
+    let streams = &plan.streams;
+    matches!(&*streams.codec, "h264" | "hevc" | "av1" | "vp9")
+        && streams.video.appearance.fields.is_none()
+        && !streams.has_captions
+        && !plan.untimed
+        && !plan.has_equal_times
 }
 
 /// Fails with advice if the settings contradict each other.

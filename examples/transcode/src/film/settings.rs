@@ -65,6 +65,11 @@ pub struct Settings {
     /// Whether the quality of the chunks is measured even without a target.
     #[arg(skip)]
     pub measure: bool,
+    /// Whether nobody checks the result. Only the benchmark sets this.
+    #[arg(skip)]
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_checks: bool,
 }
 
 /// The form of the result.

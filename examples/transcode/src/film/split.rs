@@ -1,398 +1,250 @@
 //! Cuts the source into one file for each chunk and one for each audio track.
 //!
-//! The pictures are not decoded. ffmpeg's segment muxer receives the cuts as packet numbers, so that rounded times
-//! cannot move them. If chunks overlap (see [`super::plan`]), several segment muxers run at the same time, each for
-//! chunks that do not. The segments between them are deleted.
-//!
-//! No container supports all codecs, and ffmpeg does not always report an error. The first picture of each chunk is
-//! therefore compared with the source. If no container works, the pictures are converted to a lossless codec first. The
-//! sound is always converted, because that is fast, and because a copy would lose its start and its gaps.
+//! The packets of the pictures are copied. Each chunk is passed on when it and the next one have passed a test of their first
+//! pictures, so that encoders can start while the rest is cut. From a chunk that fails, the split continues with the next
+//! container, and finally with a lossless conversion. The earlier chunks stay, because each file is decoded on its own.
 
-use super::encode::{SHOW_ALL, run_decoder, trim};
-use super::plan::Plan;
-use super::ratio::Ratio;
-use crate::ffmpeg::tool::{self, CHECKSUM, TIME, cannot, column};
+mod first_picture;
+mod lossless;
+mod segments;
+mod sound;
+
+pub use sound::audio;
+
+use super::plan::{Chunk, Plan};
+use crate::ffmpeg::tool::cannot;
 use crate::ffmpeg::{Failure, Tools};
-use std::collections::BTreeSet;
+use first_picture::{SourcePictures, read_starts};
+use segments::{Container, MATROSKA, NUT, Segments};
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-/// Containers for chunks, in order of preference. NUT stores time bases exactly. Matroska rounds to
-/// milliseconds but supports some codecs that NUT does not.
-const CONTAINERS: [(&str, &str); 2] = [("nut", "nut"), ("matroska", "mkv")];
+/// The number of chunks that the first ffmpeg examines. No encoder starts before it has ended.
+const FIRST_GROUP_CHUNKS: usize = 4;
+/// The most chunks that one ffmpeg examines. It takes long to start, and keeps a decoder for each.
+const GROUP_CHUNKS_MAX: usize = 16;
 
-/// The fewest ticks in a second with which NUT keeps a time base.
-const NUT_TICKS_MIN: u32 = 48_000;
-/// The samples in a block of FLAC. Newer versions of ffmpeg would take the size of the first block of the source, which the cut
-/// at the start can make too small.
-const FLAC_BLOCK: &str = "4096";
-
-/// The number of chunks that one ffmpeg examines. It takes long to start, and keeps a decoder for each.
-const FILES_AT_ONCE: usize = 16;
+/// A chunk that is cut.
+pub(crate) struct ChunkFile {
+    /// Its number, from 0.
+    pub(crate) number: usize,
+    /// Its part of the plan, with the time in its file. If the pictures were converted, it has the packet numbers of the copy.
+    pub(crate) chunk: Chunk,
+    pub(crate) file: PathBuf,
+}
 
 /// Writes one file for each chunk to `dir`, in the first container that works, and returns the files in order. Both paths
-/// must be absolute. The plan receives the times in the files. If the pictures have to be converted, its packet numbers change.
+/// must be absolute. The plan receives the times in the files. The packet numbers change for chunks whose pictures have to be
+/// converted.
 pub fn pictures(
     tools: &Tools,
     source: &Path,
     plan: &mut Plan,
     dir: &Path,
 ) -> Result<Vec<PathBuf>, Failure> {
-    let containers = match (plan.untimed, plan.has_equal_times) {
-        (true, _) => &[][..],
+    let mut chunks = Vec::new();
+    let mut files = Vec::new();
+    let collect = |cut: ChunkFile| {
+        chunks.push(cut.chunk);
+        files.push(cut.file);
+        Ok(())
+    };
+    each_chunk(tools, source, plan, dir, || Ok(()), collect)?;
+    plan.chunks = chunks;
+    Ok(files)
+}
+
+/// Cuts like [`pictures`], and passes each chunk to `accept` as soon as possible, once and in order. While the first packets
+/// are copied, `wait_for_turn` can hold back the tests, so that they do not slow down more urgent work.
+pub(crate) fn each_chunk(
+    tools: &Tools,
+    source: &Path,
+    plan: &Plan,
+    dir: &Path,
+    wait_for_turn: impl Fn() -> Result<(), Failure>,
+    mut accept: impl FnMut(ChunkFile) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut split = Split {
+        tools,
+        dir,
+        wait_for_turn: &wait_for_turn,
+        accept: &mut accept,
+        accepted: 0,
+    };
+    let is_complete = std::thread::scope(|scope| {
+        let mut pictures = SourcePictures::new(scope, tools, source);
+        for container in containers(plan) {
+            match split.cut(source, plan, *container, Some(&mut pictures)) {
+                Ok(()) => return Ok(true),
+                Err(Stop::Unsupported(_)) => {}
+                Err(Stop::Fatal(failure)) => return Err(failure),
+            }
+        }
+        Ok(false)
+    })?;
+    if is_complete {
+        return Ok(());
+    }
+    split.cut_lossless_copy(source, plan)
+}
+
+/// Returns the containers into which the packets may be copied, in order of preference.
+fn containers(plan: &Plan) -> &'static [Container] {
+    if plan.untimed {
+        &[]
+    } else if plan.has_equal_times {
         // Matroska would round the separated times together again.
-        (false, true) => &CONTAINERS[..1],
-        (false, false) => &CONTAINERS,
-    };
-    for (muxer, extension) in containers {
-        let attempt = split_video(tools, source, plan, dir, muxer, extension)
-            .and_then(|chunks| Ok((same_pictures(tools, source, plan, &chunks)?, chunks)));
-        match attempt {
-            Ok((true, chunks)) => return Ok(chunks),
-            Err(failure @ Failure::Machine(_)) => return Err(failure),
-            // The container does not support the codec.
-            Ok(_) | Err(Failure::Unreadable(_)) => {}
-        }
-    }
-    let copy = dir.join("lossless.nut");
-    convert_video(tools, source, plan, &copy)?;
-    plan.use_intra_copy();
-    let (muxer, extension) = CONTAINERS[0];
-    let chunks = split_video(tools, &copy, plan, dir, muxer, extension)?;
-    fs::remove_file(&copy).map_err(cannot("remove", &copy))?;
-    Ok(chunks)
-}
-
-/// Decodes each audio track into a file in `dir`, and returns the files. Both paths must be absolute. The tracks start with
-/// the first frame of the film. Earlier sound is cut, and missing sound is replaced by silence.
-pub fn audio(
-    tools: &Tools,
-    source: &Path,
-    plan: &Plan,
-    dir: &Path,
-) -> Result<Vec<PathBuf>, Failure> {
-    let zero_s = plan.origin_us as f64 / 1e6;
-    let mut command = tools.ffmpeg();
-    command.args(["-copyts", "-i"]).arg(source);
-    let (mut outputs, mut copies) = (Vec::new(), Vec::new());
-    for track in &plan.streams.audio {
-        let mut map = format!("0:{}", track.index);
-        let mut shift = format!("atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB");
-        // ffmpeg restarts its filters when the format changes, and would insert the silence since time 0 again.
-        if track.changes_format {
-            // The default layouts with an LFE channel are 5.1 and 7.1.
-            let channels = match (track.has_lfe, track.channels) {
-                (true, ..=6) => 6,
-                (true, _) => 8,
-                (false, channels) => channels,
-            };
-            let copy = dir.join(format!("audio-{}.nut", track.index));
-            let mut convert = tools.ffmpeg();
-            convert
-                .args(["-copyts", "-i"])
-                .arg(source)
-                .args(["-map", &map, "-af", &shift])
-                .args(["-ac", &channels.to_string()])
-                .args(["-map_metadata", "-1", "-map_chapters", "-1"])
-                .args(["-c:a", "pcm_s16le", "-f", "nut"])
-                .arg(&copy);
-            tool::run(convert)?;
-            command.arg("-i").arg(&copy);
-            copies.push(copy);
-            (map, shift) = (format!("{}:a", copies.len()), "anull".to_owned());
-        }
-        let output = dir.join(format!("audio-{}.flac", track.index));
-        // The encoder would mix 2.1 and 3.1 into the nearest layouts, which have no LFE channel.
-        let layout = match track.has_lfe {
-            true => ",aformat=channel_layouts=5.1|7.1",
-            false => "",
-        };
-        command
-            .args(["-map", &map, "-af"])
-            .arg(format!("{shift},aresample=async=1:first_pts=0{layout}"))
-            .args(["-map_metadata", "-1", "-map_chapters", "-1"])
-            .args([
-                "-sample_fmt",
-                "s16",
-                "-frame_size",
-                FLAC_BLOCK,
-                "-f",
-                "flac",
-            ])
-            .arg(&output);
-        outputs.push(output);
-    }
-    if !outputs.is_empty() {
-        tool::run(command)?;
-    }
-    for copy in &copies {
-        fs::remove_file(copy).map_err(cannot("remove", copy))?;
-    }
-    Ok(outputs)
-}
-
-/// Decodes the pictures and stores each as a key frame.
-fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Result<(), Failure> {
-    let mut command = tools.ffmpeg();
-    let guard_us = plan.chunks.first().map_or(0, |chunk| chunk.guard_us);
-    let mut filters = if plan.has_no_times {
-        let frame_s = plan.length_us as f64 / 1e6 / f64::from(plan.frames);
-        format!("setpts=round(N*{frame_s}/TB)")
-    } else if plan.lead_in > 0 {
-        // ffmpeg invents times for these frames.
-        format!("trim=start_frame={}", plan.lead_in)
+        &[NUT]
     } else {
-        trim(plan.origin_us as f64 / 1e6, guard_us)
-    };
-    filters.push_str(&format!(
-        ",{}",
-        plan.streams.video.appearance.input_filter()
-    ));
-    if plan.has_equal_times {
-        filters.push_str(",setpts='if(isnan(PREV_OUTPTS),PTS,max(PTS,PREV_OUTPTS+1))'");
+        &[NUT, MATROSKA]
     }
-    // Without the option, newer versions of ffmpeg convert the full range again for the encoder.
-    let (appearance, mut range_option) = (&plan.streams.video.appearance, Vec::new());
-    if let (false, Some(range)) = (appearance.rgb, &appearance.range) {
-        filters.push_str(&format!(",scale=out_range={range}"));
-        range_option = vec!["-color_range", range];
-    }
-    // FFV1 supports more pixel formats, but has no closed captions.
-    let encoder: &[&str] = match plan.streams.has_captions {
-        true => &["-c:v", "libx264", "-preset", "ultrafast", "-qp", "0"],
-        false => &["-c:v", "ffv1"],
-    };
-    if !plan.untimed {
-        command.args(["-fflags", "+genpts"]);
-    }
-    command
-        .args(["-noautorotate", "-copyts", "-i"])
-        .arg(source)
-        .args(["-map", "0:V:0", "-fps_mode", "passthrough"])
-        .args(["-vf", &filters])
-        .args(["-enc_time_base", &plan.streams.video.time_base.to_string()])
-        .args(encoder)
-        .args(range_option)
-        .args(["-g", "1", "-f", "nut"])
-        .arg(output);
-    run_decoder(command, plan.from_packets)
 }
 
-/// Whether the first picture of each chunk is a picture of the source.
-fn same_pictures(
-    tools: &Tools,
-    source: &Path,
-    plan: &Plan,
-    chunks: &[PathBuf],
-) -> Result<bool, Failure> {
-    // Key frames are decoded much faster than all frames, but some decoders do not return all of them.
-    for skipped in ["nokey", "default"] {
-        let skip_lead = |command: &mut Command, at: usize| {
-            if skipped != "nokey" {
-                let chunk = &plan.chunks[at];
-                command.args(["-vf", &trim(chunk.first_s(), chunk.guard_us)]);
-            }
-        };
-        let (sums, first) = tool::both(
-            || checksums(tools, source, skipped),
-            || first_of_each(tools, chunks, skipped, skip_lead),
-        );
-        let Some(first) = first? else { continue };
-        let sums = sums?;
-        if first.iter().all(|(_, sum)| sums.contains(sum)) {
-            return Ok(true);
+/// The reason why a container has not provided all chunks.
+enum Stop {
+    /// Another container may work.
+    Unsupported(Failure),
+    Fatal(Failure),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Unreadable(_) => Self::Unsupported(failure),
+            Failure::Machine(_) => Self::Fatal(failure),
         }
     }
-    Ok(false)
 }
 
-/// Returns the checksums of the pictures of a file, without the skipped ones.
-fn checksums(tools: &Tools, file: &Path, skipped: &str) -> Result<BTreeSet<String>, Failure> {
-    let mut command = tools.ffmpeg();
-    read(&mut command, file, skipped);
-    command.args(["-map", "0:V:0", "-fps_mode", "passthrough"]);
-    command.args(["-f", "framecrc", "-"]);
-    let mut sums = BTreeSet::new();
-    tool::lines(command, |line| {
-        sums.extend(column(line, CHECKSUM).map(str::to_owned));
-    })?;
-    Ok(sums)
+/// The state that lasts from one container to the next.
+struct Split<'a> {
+    tools: &'a Tools,
+    dir: &'a Path,
+    wait_for_turn: &'a dyn Fn() -> Result<(), Failure>,
+    accept: &'a mut dyn FnMut(ChunkFile) -> Result<(), Failure>,
+    /// The number of chunks that were passed on.
+    accepted: usize,
 }
 
-/// Adds an input of which the decoder skips these frames.
-fn read(command: &mut Command, file: &Path, skipped: &str) {
-    command
-        .args(SHOW_ALL)
-        .args(["-skip_frame", skipped, "-noautorotate", "-copyts", "-i"])
-        .arg(file);
-}
-
-/// Returns the time in microseconds and the checksum of the first picture of each file, unless a file has none. `output`
-/// adds options for the file with this number.
-fn first_of_each(
-    tools: &Tools,
-    files: &[PathBuf],
-    skipped: &str,
-    output: impl Fn(&mut Command, usize),
-) -> Result<Option<Vec<(i64, String)>>, Failure> {
-    let scratch = tool::scratch()?;
-    let list = |at: usize| scratch.path().join(at.to_string());
-    let mut first = Vec::with_capacity(files.len());
-    for files in files.chunks(FILES_AT_ONCE) {
-        let mut command = tools.ffmpeg();
-        for file in files {
-            read(command.args(["-threads", "1"]), file, skipped);
-        }
-        for at in 0..files.len() {
-            command.args(["-map", &format!("{at}:V:0"), "-frames:v", "1"]);
-            output(&mut command, first.len() + at);
-            command.args(["-fps_mode", "passthrough", "-f", "framecrc"]);
-            command.arg(list(at));
-        }
-        tool::run(command)?;
-        for list in (0..files.len()).map(list) {
-            let text = fs::read_to_string(&list).map_err(cannot("read", &list))?;
-            let base = text.lines().find_map(|line| line.strip_prefix("#tb 0: "));
-            let base = base.and_then(|base| base.parse::<Ratio>().ok());
-            let picture = text.lines().find_map(|line| {
-                let time_us = base?.micros(column(line, TIME)?.parse().ok()?);
-                Some((time_us, column(line, CHECKSUM)?.to_owned()))
-            });
-            let Some(picture) = picture else {
-                return Ok(None);
-            };
-            first.push(picture);
-        }
-    }
-    Ok(Some(first))
-}
-
-fn split_video(
-    tools: &Tools,
-    source: &Path,
-    plan: &mut Plan,
-    dir: &Path,
-    muxer: &str,
-    extension: &str,
-) -> Result<Vec<PathBuf>, Failure> {
-    let lanes = lanes(plan);
-    let mut command = tools.ffmpeg();
-    // ffmpeg would replace a % in the name of the directory too.
-    command
-        .current_dir(dir)
-        // Like ffprobe, ignore the empty packets of AVI files.
-        .args(["-fflags", "+genpts", "-copyts", "-discard", "default", "-i"])
-        .arg(source);
-    for (number, lane) in lanes.iter().enumerate() {
-        let cuts: Vec<String> = lane.cuts().map(|at| at.to_string()).collect();
-        command
-            .args(["-map", "0:V:0", "-c", "copy", "-copytb", "1", "-copyinkf:v"])
-            .args(["-f", "segment", "-segment_format", muxer]);
-        if plan.has_equal_times {
-            separate_times(&mut command, plan.streams.video.time_base);
-        }
-        if cuts.is_empty() {
-            // Without a list the muxer would cut every two seconds.
-            command.args(["-segment_time", "1000000000"]);
-        } else {
-            command.args(["-segment_frames", &cuts.join(",")]);
-        }
-        command.arg(format!("lane{number}-%05d.{extension}"));
-    }
-    tool::run(command)?;
-    let mut chunks: Vec<PathBuf> = Vec::with_capacity(plan.chunks.len());
-    for index in 0..plan.chunks.len() {
-        chunks.push(dir.join(format!("chunk-{index:05}.{extension}")));
-    }
-    for (number, lane) in lanes.iter().enumerate() {
-        lane.sort_out(plan, &chunks, |at| {
-            dir.join(format!("lane{number}-{at:05}.{extension}"))
-        })?;
-    }
-    let packets = first_of_each(tools, &chunks, "default", |command, _| {
-        command.args(["-c", "copy", "-copytb", "1", "-copyinkf:v"]);
-    })?;
-    let packets = packets.ok_or_else(|| Failure::unreadable("a chunk contains no packet"))?;
-    for (chunk, (time_us, _)) in plan.chunks.iter_mut().zip(packets) {
-        chunk.file_us = time_us;
-    }
-    Ok(chunks)
-}
-
-/// Adds the options with which each copied packet is at least one tick of the source after the one before it.
-fn separate_times(command: &mut Command, time_base: Ratio) {
-    // The filter calculates with a wrong time base if the container changes it.
-    let (numerator, denominator) = time_base.parts();
-    let factor = u64::from(NUT_TICKS_MIN.div_ceil(denominator));
-    command
-        .arg("-time_base")
-        .arg(format!("1/{}", u64::from(denominator) * factor));
-    let tick = u64::from(numerator) * factor;
-    command
-        .arg("-bsf:v")
-        .arg(format!(r"setts=ts=max(PTS\,PREV_OUTPTS+{tick})"));
-}
-
-/// One pass of a segment muxer: the chunks it makes, which do not overlap each other.
-#[derive(Default)]
-struct Lane {
-    chunks: Vec<usize>,
-    /// Packet numbers at which a segment begins, 0 included.
-    starts: BTreeSet<u32>,
-}
-
-impl Lane {
-    fn cuts(&self) -> impl Iterator<Item = u32> + '_ {
-        self.starts.iter().copied().filter(|at| *at > 0)
+impl Split<'_> {
+    fn cut_lossless_copy(&mut self, source: &Path, plan: &Plan) -> Result<(), Failure> {
+        let copy = self.dir.join("lossless.nut");
+        lossless::convert(self.tools, source, plan, &copy)?;
+        let mut plan = plan.clone();
+        plan.use_intra_copy();
+        let result = self.cut(&copy, &plan, NUT, None);
+        result.map_err(|(Stop::Unsupported(failure) | Stop::Fatal(failure))| failure)?;
+        fs::remove_file(&copy).map_err(cannot("remove", &copy))
     }
 
-    /// Renames the segments that are chunks and removes the others.
-    fn sort_out(
-        &self,
+    /// Cuts the remaining chunks, and passes them on until one does not start with one of the `pictures`.
+    fn cut(
+        &mut self,
+        source: &Path,
         plan: &Plan,
-        names: &[PathBuf],
-        segment: impl Fn(usize) -> PathBuf,
-    ) -> Result<(), Failure> {
-        let mut wanted = self.chunks.iter().copied().peekable();
-        for (at, start) in self.starts.iter().enumerate() {
-            let file = segment(at);
-            if !file.is_file() {
-                return Err(Failure::unreadable(format!(
-                    "ffmpeg did not cut before packet {start}: its parser sees other key frames than ffprobe"
-                )));
+        container: Container,
+        pictures: Option<&mut SourcePictures<'_, '_>>,
+    ) -> Result<(), Stop> {
+        segments::cut(
+            self.tools,
+            source,
+            plan,
+            self.accepted,
+            container,
+            self.dir,
+            |mut segments| {
+                (self.wait_for_turn)().map_err(Stop::Fatal)?;
+                self.test_groups(plan, container, &mut segments, pictures)
+            },
+        )
+    }
+
+    fn test_groups(
+        &mut self,
+        plan: &Plan,
+        container: Container,
+        segments: &mut Segments<'_>,
+        mut pictures: Option<&mut SourcePictures<'_, '_>>,
+    ) -> Result<(), Stop> {
+        let mut passed: Vec<ChunkFile> = Vec::new();
+        let mut film_offset_us = None;
+        for group in groups(self.accepted..plan.chunks.len()) {
+            let files = group.clone().map(|number| segments.file(number));
+            let files: Vec<PathBuf> = files.collect::<Result<_, _>>()?;
+            let starts = read_starts(self.tools, &files, pictures.is_some())?;
+            let mut chunks = Vec::new();
+            for ((number, file), start) in group.zip(files).zip(&starts) {
+                let chunk = Chunk {
+                    file_us: start.time_us,
+                    ..plan.chunks[number].clone()
+                };
+                if number == 0 {
+                    film_offset_us = Some(offset_us(&chunk));
+                }
+                // ffmpeg cuts late if it misses a key frame. Unless the time rules that out, the number of segments must.
+                if !film_offset_us.is_some_and(|film_us| {
+                    (offset_us(&chunk) - film_us).abs() <= i128::from(chunk.guard_us)
+                }) {
+                    segments.finish()?;
+                }
+                chunks.push(ChunkFile {
+                    number,
+                    chunk,
+                    file,
+                });
             }
-            match wanted.next_if(|chunk| plan.chunks[*chunk].first_packet == *start) {
-                Some(chunk) => fs::rename(&file, &names[chunk]),
-                None => fs::remove_file(&file),
+            let count = match &mut pictures {
+                Some(pictures) => pictures.count_passed(&chunks, &starts)?,
+                None => chunks.len(),
+            };
+            passed.extend(chunks.drain(..count));
+            // The start of a chunk can be right although the decoder needs a new header within it. The next chunk shows that,
+            // unless the old header returns, so a film with several headers must pass as a whole.
+            if !plan.streams.changes_header {
+                let confirmed = passed.len().saturating_sub(1);
+                self.pass_on(passed.drain(..confirmed), container)?;
             }
-            .map_err(cannot("rename", &file))?;
+            if !chunks.is_empty() {
+                return Err(Failure::unreadable(
+                    "a chunk does not start with a picture of the source",
+                )
+                .into());
+            }
         }
-        let beyond = segment(self.starts.len());
-        match wanted.next().is_none() && !beyond.exists() {
-            true => Ok(()),
-            false => Err(Failure::unreadable(
-                "ffmpeg made other segments than planned",
-            )),
+        segments.finish()?;
+        self.pass_on(passed.into_iter(), container)
+    }
+
+    fn pass_on(
+        &mut self,
+        chunks: impl Iterator<Item = ChunkFile>,
+        container: Container,
+    ) -> Result<(), Stop> {
+        for chunk in chunks {
+            let file = self
+                .dir
+                .join(format!("chunk-{:05}.{}", chunk.number, container.extension));
+            fs::rename(&chunk.file, &file).map_err(cannot("rename", &chunk.file))?;
+            (self.accept)(ChunkFile { file, ..chunk }).map_err(Stop::Fatal)?;
+            self.accepted += 1;
         }
+        Ok(())
     }
 }
 
-fn lanes(plan: &Plan) -> Vec<Lane> {
-    let mut lanes: Vec<Lane> = Vec::new();
-    for (at, chunk) in plan.chunks.iter().enumerate() {
-        let is_free = |lane: &Lane| {
-            let end = lane
-                .chunks
-                .last()
-                .and_then(|it| plan.chunks[*it].end_packet);
-            end.is_some_and(|end| end <= chunk.first_packet)
-        };
-        let number = lanes.iter().position(is_free).unwrap_or(lanes.len());
-        lanes.resize_with(lanes.len().max(number + 1), Lane::default);
-        lanes[number].chunks.push(at);
-        let starts = [0, chunk.first_packet].into_iter().chain(chunk.end_packet);
-        lanes[number].starts.extend(starts);
-    }
-    lanes
+/// Returns the time of the first frame of a chunk in its file, minus its time in the film. Correct cuts have the same offset.
+fn offset_us(chunk: &Chunk) -> i128 {
+    i128::from(chunk.file_us) + i128::from(chunk.lead_us) - i128::from(chunk.start_us)
+}
+
+/// Divides the numbers of chunks into groups, each twice as large as the one before it up to the limit.
+fn groups(numbers: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let group = move |start: usize, size: usize| {
+        (start < numbers.end).then(|| start..numbers.end.min(start + size))
+    };
+    let first = group(numbers.start, FIRST_GROUP_CHUNKS);
+    std::iter::successors(first, move |last| {
+        group(last.end, GROUP_CHUNKS_MAX.min(2 * last.len()))
+    })
 }

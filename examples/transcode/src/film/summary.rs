@@ -7,6 +7,7 @@ use super::property::{self, Property};
 use super::quality::Quality;
 use super::recipe::Recipe;
 use super::settings::Package;
+use super::verdict::Verdicts;
 use super::verify::Check;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,10 @@ pub struct Summary {
     pub encoded: Vec<Vec<Encoded>>,
     /// The ID of the job that joined them.
     pub join: Option<String>,
+    /// What the workers have checked. It is empty before the join.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub verdicts: Verdicts,
 }
 
 impl Summary {

@@ -7,6 +7,7 @@ use crate::ffmpeg::probe::{self, Contents};
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::tool::{self, Errors};
 use crate::ffmpeg::{Failure, Tools, frame_log};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
@@ -19,6 +20,9 @@ pub const MINIATURE: (usize, usize) = (16, 9);
 pub const MINIATURE_BYTES: usize = MINIATURE.0 * MINIATURE.1 * 3;
 /// A frame, reduced to a few pixels.
 pub type Miniature = [u8; MINIATURE_BYTES];
+
+/// The time base of frames whose times are their numbers.
+const NUMBERED_TIME_BASE: &str = "1/1000";
 
 /// Mean value of a frame from which on it counts as a flash.
 const FLASH_BRIGHTNESS: u32 = 215;
@@ -117,6 +121,53 @@ pub fn miniatures(
     reduce(command, &filters)
 }
 
+/// Returns the miniatures of the key frames by their display times, if these frames are plain and have no error.
+pub(super) fn key_frames(
+    tools: &Tools,
+    file: &Path,
+    streams: &Streams,
+    appearance: &Appearance,
+) -> Result<Option<BTreeMap<i64, Miniature>>, Failure> {
+    let scratch = tools.scratch()?;
+    let log = scratch.path().join("frames.log");
+    let mut command = tools.ffmpeg();
+    frame_log::request(&mut command, &log);
+    // The other packets of H.264 and HEVC can configure the decoder. The decoders of the other codecs may skip no packet.
+    match &*streams.codec {
+        "h264" | "hevc" => command.args(["-skip_frame", "nokey"]),
+        _ => command.args(["-discard", "nokey"]),
+    };
+    let filters = add_input(&mut command, file, appearance);
+    command.args(["-enc_time_base", NUMBERED_TIME_BASE]);
+    let (all, errors) = shrink(command, &logged(&filters))?;
+    let frames = frame_log::read(&log);
+    let frames = frames.filter(|frames| errors.count == 0 && frames.times.len() == all.len());
+    Ok(frames.map(|frames| frames.times.into_iter().zip(all).collect()))
+}
+
+/// Returns the filters that display a chunk like its source, whose container may have stated this appearance.
+pub(super) fn chunk_filters(appearance: &Appearance) -> String {
+    let mut filters = vec![appearance.input_filter()];
+    let range = appearance.range.as_ref().filter(|_| !appearance.rgb);
+    filters.extend(range.map(|range| format!("setparams=range={range}")));
+    filters.extend(appearance.crop.map(Crop::filter));
+    filters.extend(appearance.orientation.filters());
+    filters.join(",")
+}
+
+/// Completes an output that writes the miniatures to a file, and [logs](frame_log) the frames before these filters.
+pub(super) fn write_logged(command: &mut Command, filters: &str, file: &Path) {
+    command.args(["-enc_time_base", NUMBERED_TIME_BASE]);
+    add_output(command, &logged(&format!("{filters},")));
+    command.arg(file);
+}
+
+/// Logs the frames, and then numbers them, because ffmpeg reports an error if it rounds two times to the same one.
+fn logged(filters: &str) -> String {
+    let log = frame_log::FILTER;
+    format!("{log},settb={NUMBERED_TIME_BASE},setpts=N,{filters}")
+}
+
 /// Selects the picture of a file with this appearance, and returns the filters for [`reduce`].
 fn add_input(command: &mut Command, file: &Path, appearance: &Appearance) -> String {
     let orientation = appearance.orientation;
@@ -140,8 +191,8 @@ pub fn reduce(command: Command, filters: &str) -> Result<Vec<Miniature>, Failure
     Ok(shrink(command, filters)?.0)
 }
 
-/// Runs like [`reduce`], and also returns the errors that ffmpeg printed.
-fn shrink(mut command: Command, filters: &str) -> Result<(Vec<Miniature>, Errors), Failure> {
+/// Adds the options of an output of miniatures. `filters` is empty or ends with a comma.
+fn add_output(command: &mut Command, filters: &str) {
     command
         .args(["-fps_mode", "passthrough", "-vf"])
         .arg(format!(
@@ -149,7 +200,13 @@ fn shrink(mut command: Command, filters: &str) -> Result<(Vec<Miniature>, Errors
             "{filters}scale={}:{}:flags=area+full_chroma_int,format=gbrp",
             MINIATURE.0, MINIATURE.1
         ))
-        .args(["-f", "rawvideo", "-"]);
+        .args(["-f", "rawvideo"]);
+}
+
+/// Runs like [`reduce`], and also returns the errors that ffmpeg printed.
+fn shrink(mut command: Command, filters: &str) -> Result<(Vec<Miniature>, Errors), Failure> {
+    add_output(&mut command, filters);
+    command.arg("-");
     let mut all = Vec::new();
     let errors = tool::blocks_and_errors(command, MINIATURE_BYTES, |block| {
         let mut miniature = [0; MINIATURE_BYTES];
@@ -165,16 +222,17 @@ pub fn difference(a: &Miniature, b: &Miniature) -> u8 {
     differences.fold(0, u8::max)
 }
 
+pub(super) fn is_flash(frame: &Miniature) -> bool {
+    let sum: u32 = frame.iter().map(|value| u32::from(*value)).sum();
+    sum / MINIATURE_BYTES as u32 >= FLASH_BRIGHTNESS
+}
+
 /// The frames with which a flash begins.
 pub fn flashes(frames: &[Miniature]) -> Vec<usize> {
-    let bright = |frame: &Miniature| {
-        let sum: u32 = frame.iter().map(|value| u32::from(*value)).sum();
-        sum / MINIATURE_BYTES as u32 >= FLASH_BRIGHTNESS
-    };
     let mut before = false;
     let mut starts = Vec::new();
     for (at, frame) in frames.iter().enumerate() {
-        let now = bright(frame);
+        let now = is_flash(frame);
         if now && !before {
             starts.push(at);
         }
@@ -250,10 +308,18 @@ pub fn beats(
     miniatures: &[Miniature],
     times: &[f64],
 ) -> Result<Vec<Beat>, Failure> {
-    let flash_s: Vec<f64> = flashes(miniatures)
-        .into_iter()
-        .filter_map(|at| times.get(at).copied())
-        .collect();
+    beats_at(tools, file, &flashes(miniatures), times)
+}
+
+/// Like [`beats`], for the frames with which the flashes begin.
+pub(super) fn beats_at(
+    tools: &Tools,
+    file: &Path,
+    flashes: &[usize],
+    times: &[f64],
+) -> Result<Vec<Beat>, Failure> {
+    let flash_s = flashes.iter().filter_map(|at| times.get(*at).copied());
+    let flash_s: Vec<f64> = flash_s.collect();
     Ok(pair(&flash_s, &beeps(tools, file)?))
 }
 

@@ -2,7 +2,7 @@
 
 use crate::ffmpeg::{Failure, Tools, tool};
 use crate::film::codec;
-use crate::film::encode::{self, Encoder};
+use crate::film::encode::{self, Encoder, Sampling};
 use crate::film::plan::Chunk;
 use crate::film::summary::Summary;
 use std::path::Path;
@@ -43,6 +43,7 @@ pub(crate) fn encode(
     let first = plan.chunks.first();
     let whole = Chunk {
         frames: (f64::from(plan.frames) * share).ceil() as u32,
+        length_us: plan.length_us,
         file_us: plan.origin_us,
         lead_us: 0,
         ..(first.cloned()).ok_or_else(|| Failure::unreadable("the film has no chunks"))?
@@ -60,10 +61,15 @@ pub(crate) fn encode(
     encoder.encode(&outputs, scratch.path(), |command| {
         for track in &plan.streams.audio {
             let kbps = encode::audio_kbps(recipe.settings.audio_kbps, track.channels);
+            let sampling = track.sample_rate.map(|sample_rate| Sampling {
+                channels: track.channels,
+                sample_rate: sample_rate.get(),
+            });
             command
                 .args(["-map", &format!("0:{}", track.index)])
-                .args(["-af", &format!("atrim=end={end_s}"), "-c:a", "aac"])
-                .args(["-b:a", &format!("{kbps}k"), "-f", "null", "-"]);
+                .args(["-af", &format!("atrim=end={end_s}")])
+                .args(encode::aac_options(kbps, sampling))
+                .args(["-f", "null", "-"]);
         }
     })
 }

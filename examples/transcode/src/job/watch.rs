@@ -23,7 +23,7 @@ pub const TRANSFERS_MAX: usize = 8;
 /// The progress of a film.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct FilmProgress {
-    /// Number of encoded pieces. It is 0 until the film is split.
+    /// Number of encoded pieces. It grows while the film is still being split.
     pub done: u64,
     /// Total number of pieces. It is 0 until the film is split.
     pub jobs: u64,
@@ -70,9 +70,11 @@ impl Film {
             let stage = view.stages.iter().find(|stage| stage.name.as_str() == name);
             stage.with_context(|| format!("the pipeline {} has no stage {name}", self.name))
         };
-        let (is_split, encode) = (stage(SPLIT)?.state == StageState::Completed, stage(ENCODE)?);
+        let is_split = stage(SPLIT)?.state == StageState::Completed;
+        let encode = stage(ENCODE)?;
         Ok(FilmProgress {
-            done: if is_split { encode.counts.completed } else { 0 },
+            done: encode.counts.completed,
+            // A share of the pieces so far would fall again, and could look like the end.
             jobs: if is_split { encode.items_in } else { 0 },
             running: view.stages.iter().map(|stage| stage.counts.leased).sum(),
             is_completed: view.state == RunState::Completed,

@@ -5,7 +5,7 @@ pub mod html;
 mod plot;
 
 use crate::film::summary::Summary;
-use crate::film::verify::Check;
+use crate::film::verify::{self, Check};
 use crate::job::history::{self, Kind};
 use crate::say;
 use quorate_work_queue::{AttemptOutcome, JobView};
@@ -159,7 +159,12 @@ pub fn speed(account: &Account, baselines: &[(String, f64)]) -> String {
         rows.push(row(name, *seconds, speed_up));
     }
     let [source_s, film_s] = account.checks_s;
-    rows.push(row("checks: decode the source", source_s, String::new()));
+    let note = if verify::has_used_verdicts(&account.checks) {
+        "only key frames; the jobs include the other checks".to_owned()
+    } else {
+        String::new()
+    };
+    rows.push(row("checks: decode the source", source_s, note));
     rows.push(row("checks: decode the result", film_s, String::new()));
     say::table(&["", "seconds", ""], &rows)
 }

@@ -13,7 +13,8 @@ use transcode::film::recipe::Recipe;
 use transcode::film::settings::Settings;
 use transcode::film::sync::{self, Decoded};
 use transcode::film::tracks::Selection;
-use transcode::film::verify::{self, Check};
+use transcode::film::verdict::Verdicts;
+use transcode::film::verify::{self, Check, Survey};
 use transcode::film::{extras, join, plan_film, split};
 
 pub(crate) const PICTURE: &str = "-f lavfi -i testsrc2=s=160x96:r=25:d=3";
@@ -92,7 +93,7 @@ pub(crate) struct Work {
     pub(crate) tools: Tools,
     pub(crate) plan: Plan,
     pub(crate) recipe: Recipe,
-    source: PathBuf,
+    pub(crate) source: PathBuf,
     pub(crate) dir: tempfile::TempDir,
     /// The file of each chunk.
     pub(crate) chunks: Vec<PathBuf>,
@@ -100,6 +101,8 @@ pub(crate) struct Work {
     pub(crate) audio: Vec<PathBuf>,
     /// The results of the encoded chunks.
     pub(crate) encoded: RefCell<Vec<Vec<Encoded>>>,
+    /// What the steps have checked.
+    pub(crate) verdicts: RefCell<Verdicts>,
 }
 
 pub(crate) fn split_film(tools: &Tools, source: &Path) -> Result<Work, Failure> {
@@ -136,7 +139,13 @@ pub(crate) fn split_with(
     std::fs::create_dir(&pieces).unwrap();
     let audio = split::audio(tools, source, &plan, &pieces)?;
     let chunks = split::pictures(tools, source, &mut plan, &pieces)?;
+    let verdicts = Verdicts {
+        chunks: vec![None; chunks.len()],
+        source_sounds: plan.decoded_sounds.clone(),
+        sounds: Vec::new(),
+    };
     Ok(Work {
+        verdicts: RefCell::new(verdicts),
         tools: tools.clone(),
         plan,
         recipe,
@@ -159,7 +168,9 @@ impl Work {
     pub(crate) fn encode(&self, index: usize) -> Result<PathBuf, Failure> {
         let dir = self.new_dir(&format!("chunk-{index}"));
         let (chunk, input) = (&self.plan.chunks[index], &self.chunks[index]);
-        let encoded = encode::chunk(&self.tools, &self.recipe, chunk, input, &dir)?;
+        let (encoded, verdict) =
+            encode::checked_chunk(&self.tools, &self.recipe, chunk, input, &dir)?;
+        self.verdicts.borrow_mut().chunks[index] = verdict;
         self.encoded.borrow_mut().push(encoded);
         Ok(dir)
     }
@@ -170,6 +181,12 @@ impl Work {
         chunks: &[PathBuf],
         accept_damage: bool,
     ) -> Result<Vec<Check>, Failure> {
+        self.package(chunks)?;
+        self.verify(accept_damage)
+    }
+
+    /// Encodes the sound, and joins it with these chunks.
+    pub(crate) fn package(&self, chunks: &[PathBuf]) -> Result<(), Failure> {
         let (tools, package) = (&self.tools, self.recipe.settings.package());
         let mut parts = join::Parts::default();
         for rendition in &self.recipe.renditions {
@@ -180,18 +197,48 @@ impl Work {
             parts.audio.push(input.with_extension("m4a"));
             encode::audio(tools, 160, input, &input.with_extension("m4a"))?;
         }
+        let sounds = parts
+            .audio
+            .iter()
+            .map(|file| probe::decode_sound(tools, file));
+        self.verdicts.borrow_mut().sounds = sounds.collect::<Result<_, _>>()?;
         for file in extras::extract(tools, &self.source, &self.plan, package, self.dir.path())? {
             let name = file.file_name().unwrap().to_str().unwrap().to_owned();
             parts.extras.push((name, file));
         }
         let dir = self.new_dir("film");
-        join::join(tools, &self.plan, &self.recipe, &parts, &dir)?;
-        self.verify(accept_damage)
+        join::join(tools, &self.plan, &self.recipe, &parts, &dir)
     }
 
+    /// Runs the full checks. If the verdicts accept the film, these must have the same outcomes.
     pub(crate) fn verify(&self, accept_damage: bool) -> Result<Vec<Check>, Failure> {
         let (film, tracks) = (self.film(), &self.recipe.settings.tracks);
-        Ok(verify::verify(&self.tools, &self.source, &film, tracks, accept_damage)?.checks)
+        let checks =
+            verify::verify(&self.tools, &self.source, &film, tracks, accept_damage)?.checks;
+        if self.verdicts.borrow().chunks.iter().all(Option::is_some) {
+            let (others, packets) = self.verify_with_verdicts();
+            if packets.passed == Some(true) {
+                assert_eq!(
+                    outcomes(&others),
+                    outcomes(&checks),
+                    "{others:#?} {checks:#?}"
+                );
+            }
+        }
+        Ok(checks)
+    }
+
+    /// Runs the checks of `transcode run`. Returns those that the full checks have too, and the check `packets`.
+    pub(crate) fn verify_with_verdicts(&self) -> (Vec<Check>, Check) {
+        let (tools, source, settings) = (&self.tools, &self.source, &self.recipe.settings);
+        let survey = || Survey::of_source(tools, source, &settings.tracks);
+        let verdicts = self.verdicts.borrow();
+        let verified =
+            verify::verify_with_verdicts(tools, source, &self.film(), settings, &verdicts, survey);
+        let mut checks = verified.unwrap().checks;
+        let packets = checks.pop().unwrap();
+        assert_eq!(packets.name, "packets");
+        (checks, packets)
     }
 
     pub(crate) fn finish(&self, accept_damage: bool) -> Result<Vec<Check>, Failure> {
@@ -306,6 +353,13 @@ pub(crate) fn rotate(film: &Path) {
     let header = bytes.windows(4).rposition(|it| it == b"tkhd").unwrap();
     bytes[header + 44..][..matrix.len()].copy_from_slice(&matrix);
     std::fs::write(film, bytes).unwrap();
+}
+
+fn outcomes(checks: &[Check]) -> Vec<(&str, &str, Option<bool>)> {
+    let outcomes = checks.iter();
+    outcomes
+        .map(|check| (&*check.rendition, check.name, check.passed))
+        .collect()
 }
 
 pub(crate) fn failed(checks: &[Check]) -> Vec<&str> {

@@ -16,6 +16,8 @@ mod programs;
 mod properties;
 mod results;
 mod sound;
+mod split;
+mod verdicts;
 
 use fixture::{
     PICTURE, SHORT, SOUND, Work, failed, make, settings_with, show, split_film, split_with, tools,
@@ -25,8 +27,9 @@ use std::path::{Path, PathBuf};
 use transcode::ffmpeg::{Failure, probe};
 use transcode::film::recipe::Recipe;
 use transcode::film::settings::Settings;
+use transcode::film::split::{audio, pictures};
 use transcode::film::tracks::Selection;
-use transcode::film::{encode, plan_film, split, test_film, verify};
+use transcode::film::{encode, plan_film, test_film, verify};
 
 #[test]
 #[ignore = "needs ffmpeg"]
@@ -82,7 +85,7 @@ fn hevc_with_open_groups() {
     let args = format!(
         "{PICTURE} -c:v libx265 -preset fast -x265-params keyint=25:min-keyint=25:open-gop=1:bframes=4:b-adapt=0:log-level=error"
     );
-    transcode(&args, "film.mkv");
+    assert!(transcode(&args, "film.mkv").plan.from_packets);
 }
 
 #[test]
@@ -188,7 +191,7 @@ fn only_plain_h264_is_planned_from_its_packets() {
         ("-x264-params open-gop=1:b-adapt=0", "open.mp4", false),
         ("-x264-params intra-refresh=1", "refreshed.mp4", false),
         ("-flags +ilme+ildct", "interlaced.mp4", false),
-        ("-output_ts_offset -0.2", "hidden.mp4", false),
+        ("-output_ts_offset -0.2", "hidden.mp4", true),
         ("-bsf:v setts=ts=N*512", "decoding times.mp4", false),
         (
             "-x264-params aud=1 -bsf:v filter_units=remove_types=1",
@@ -264,7 +267,7 @@ fn the_encoder_finds_times_that_contradict_the_order_of_the_pictures() {
     make_with_late_b_frames("-bsf:v setts=pts=DTS", &source);
     let mut plan = plan_film(&tools, &source, &settings).unwrap();
     let recipe = Recipe::new(&plan, &settings).unwrap();
-    let files = split::pictures(&tools, &source, &mut plan, dir.path()).unwrap();
+    let files = pictures(&tools, &source, &mut plan, dir.path()).unwrap();
     let results = plan.chunks.iter().zip(&files);
     let failure = results
         .map(|(chunk, input)| encode::chunk(&tools, &recipe, chunk, input, dir.path()))
@@ -290,7 +293,7 @@ fn a_film_joined_wrongly_does_not_pass() {
     assert_eq!(failed(&checks), ["pictures"], "{checks:#?}");
     let mut late = work.plan.clone();
     late.origin_us = -60_000;
-    work.audio = split::audio(&tools, &source, &late, dir.path()).unwrap();
+    work.audio = audio(&tools, &source, &late, dir.path()).unwrap();
     let checks = work.join(&parts, false).unwrap();
     assert_eq!(failed(&checks), ["flash and beep"], "{checks:#?}");
 }

@@ -5,6 +5,7 @@ use crate::programs::{search_path, tools};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -14,8 +15,13 @@ const BINARY: &str = env!("CARGO_BIN_EXE_transcode");
 
 /// Runs a stage with the input and the payload in `dir`. Its output directory is `dir/out`.
 fn run(stage: &str, dir: &Path) -> Output {
+    item_command(stage, dir).output().unwrap()
+}
+
+fn item_command(stage: &str, dir: &Path) -> Command {
     fs::create_dir_all(dir.join("out")).unwrap();
-    Command::new(BINARY)
+    let mut command = Command::new(BINARY);
+    command
         .env("PATH", search_path())
         .arg("item")
         .env("WORK_STAGE", stage)
@@ -23,9 +29,8 @@ fn run(stage: &str, dir: &Path) -> Output {
         .env("WORK_INPUT_DIR", dir.join("in"))
         .env("WORK_OUTPUT_DIR", dir.join("out"))
         .env("WORK_PROGRESS_FILE", dir.join("progress"))
-        .env("WORK_MANIFEST_FILE", dir.join("manifest"))
-        .output()
-        .unwrap()
+        .env("WORK_MANIFEST_FILE", dir.join("manifest"));
+    command
 }
 
 /// Splits a film of two chunks with this choice of audio tracks. Returns the directories of the jobs for the sound, the
@@ -59,10 +64,76 @@ fn encode(job: &Path) -> String {
     json!({"payload": payload, "inputs": inputs.collect::<Value>()}).to_string() + "\n"
 }
 
-/// Proves that a film is not joined with sound from an attempt of the split that found another track or another first frame.
+/// Returns the name, the payload and the names of the files of each item that a split has emitted so far.
+fn emitted(dir: &Path) -> Vec<(String, Value, Vec<String>)> {
+    let names = |dir: &Path| {
+        let entries = dir.read_dir().into_iter().flatten().flatten();
+        let mut names: Vec<String> = entries
+            .map(|entry| entry.file_name().into_string().unwrap())
+            .collect();
+        names.sort();
+        names
+    };
+    let items = dir.join("out/items");
+    let read = |name: String| {
+        let item = items.join(&name);
+        let payload = fs::read(item.join("result.json")).unwrap();
+        (
+            name,
+            serde_json::from_slice(&payload).unwrap(),
+            names(&item),
+        )
+    };
+    names(&items).into_iter().map(read).collect()
+}
+
+/// Proves that the first chunks are emitted before the later ones are tested, and that an attempt after a crash at that point
+/// starts with the same items.
 #[test]
 #[ignore = "needs ffmpeg"]
-fn the_join_rejects_the_sound_of_another_plan() {
+fn chunks_are_emitted_while_the_split_runs() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path();
+    fs::create_dir(dir.join("in")).unwrap();
+    let mut make = tools().ffmpeg();
+    let film = "-f lavfi -i testsrc2=s=160x96:r=5:d=6 -f lavfi -i sine=d=6 -preset ultrafast -g 5";
+    make.args(film.split(' ')).arg(dir.join("in/film.mp4"));
+    assert!(make.status().unwrap().success());
+    fs::write(dir.join("item"), "{}").unwrap();
+    // The ffmpeg that would read the last chunk waits until the split is killed.
+    let wrapper = "#!/bin/sh\nPATH=${PATH#*:}\ncase \"$*\" in *-00005.nut*) exec sleep 600; esac\nexec ffmpeg \"$@\"\n";
+    fs::write(dir.join("ffmpeg"), wrapper).unwrap();
+    fs::set_permissions(dir.join("ffmpeg"), fs::Permissions::from_mode(0o755)).unwrap();
+
+    let path = format!("{}:{}", dir.display(), search_path());
+    let mut attempt = item_command("split", dir)
+        .env("PATH", path)
+        .spawn()
+        .unwrap();
+    wait_until("three chunks are emitted", || emitted(dir).len() == 5);
+    assert!(attempt.try_wait().unwrap().is_none());
+    attempt.kill().unwrap();
+    attempt.wait().unwrap();
+    let early = emitted(dir);
+
+    fs::remove_dir_all(dir.join("out")).unwrap();
+    let output = run("split", dir);
+    assert!(output.status.success(), "{output:?}");
+    let all = emitted(dir);
+    assert_eq!(all[..early.len()], early);
+    let kinds: Vec<&Value> = all.iter().map(|(_, payload, _)| &payload["kind"]).collect();
+    assert_eq!(kinds[..2], ["audio", "extras"]);
+    let numbers: Vec<&Value> = all[2..]
+        .iter()
+        .map(|(_, payload, _)| &payload["number"])
+        .collect();
+    assert_eq!(numbers, [0, 1, 2, 3, 4, 5]);
+}
+
+/// Proves that a film is not joined with pieces from an attempt of the split that found another track, first frame or cut.
+#[test]
+#[ignore = "needs ffmpeg"]
+fn the_join_rejects_the_pieces_of_another_plan() {
     let dir = tempfile::tempdir().unwrap();
     let jobs = split(dir.path(), "all");
     let sound: Value = serde_json::from_str(&encode(&jobs[0])).unwrap();
@@ -79,6 +150,14 @@ fn the_join_rejects_the_sound_of_another_plan() {
     }
     let output = join(&sound);
     assert!(output.status.success(), "{output:?}");
+
+    let other_cut = rest.replacen(r#""frames":30"#, r#""frames":31"#, 1);
+    fs::write(dir.path().join("manifest"), format!("{sound}\n{other_cut}")).unwrap();
+    let said = String::from_utf8(run("package", dir.path()).stderr).unwrap();
+    assert!(
+        said.starts_with("chunk 0 does not match the plan"),
+        "{said}"
+    );
 }
 
 /// Proves that the progress is written, and that a film is not joined if a chunk is missing, doubled or out of order.

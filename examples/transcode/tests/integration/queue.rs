@@ -229,7 +229,7 @@ async fn the_client_uses_tls_and_a_token() {
     queue.enqueue(QUEUE, &()).await.unwrap();
 }
 
-/// Proves that the film is complete, that a second start continues the same run and repeats no job, and that `--again`
+/// Proves that the workers check the film, that a second start continues the same run and repeats no job, and that `--again`
 /// creates a new run.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ffmpeg"]
@@ -241,6 +241,8 @@ async fn a_second_start_attaches_and_repeats_nothing() {
     );
     let first = place.transcode(options).await;
     assert!(verify::all_passed(&first.checks), "{:#?}", first.checks);
+    let packets = first.checks.iter().find(|check| check.name == "packets");
+    assert_eq!(packets.unwrap().passed, Some(true), "{packets:?}");
     let names: Vec<String> = first.jobs.iter().map(history::name).collect();
     let expected = "split, sound 1, extras, chunk 0, chunk 1, chunk 2, join";
     assert_eq!(names.join(", "), expected);

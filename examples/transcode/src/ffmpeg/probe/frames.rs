@@ -17,11 +17,14 @@ const ASPECT_CHANGE_MAX: f64 = 1.1;
 const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
 /// The name of the side data that Matroska stores next to a frame.
 const ADDITIONS: &str = "Matroska BlockAdditional";
+/// The names of the side data with which a packet replaces a part of the header of its decoder.
+const NEW_HEADERS: [&str; 3] = ["New Extradata", "Param Change", "Palette"];
 /// The number of frames whose timecodes are read. The first complete picture is among them.
 const TIMECODES_MAX: usize = 1000;
 
 /// The entries of ffprobe for the packets of the picture.
-const PACKET_ENTRIES: &str = "packet=pts,dts,duration,flags,pos:packet_side_data=side_data_type";
+pub(super) const PACKET_ENTRIES: &str =
+    "packet=pts,dts,duration,flags,pos:packet_side_data=side_data_type";
 
 /// The number of frames between two reports of progress.
 const REPORT_FRAMES: usize = 250;
@@ -52,8 +55,10 @@ pub(super) struct VideoFrames {
     pub(super) packets: Vec<Packet>,
     /// The earliest display time of a packet that no edit list hides.
     pub(super) start: Option<i64>,
-    /// Whether an edit list hides a packet.
-    pub(super) has_hidden: bool,
+    /// The numbers of the packets that an edit list hides.
+    pub(super) hidden: BTreeSet<usize>,
+    /// Whether a packet after the first has a new header for the decoder.
+    pub(super) changes_header: bool,
     /// Whether a packet is to be displayed before it is decoded, as in some trimmed clips of iPhones. ffmpeg changes the times
     /// of such packets when it copies them.
     pub(super) has_early_display: bool,
@@ -63,6 +68,8 @@ pub(super) struct VideoFrames {
     pub(super) lead_in: usize,
     /// The display time and the duration of the packet that is displayed last.
     pub(super) last_packet: Option<(i64, i64)>,
+    /// The same among the packets that no edit list hides.
+    pub(super) last_visible_packet: Option<(i64, i64)>,
     /// The position of the first packet in the file.
     pub(super) position: u64,
 }
@@ -76,6 +83,26 @@ impl VideoFrames {
                 false => FieldOrder::BottomFirst,
             },
         )
+    }
+
+    fn add_aspect(&mut self, aspect: f64) {
+        let first = *self.aspect.get_or_insert(aspect);
+        self.changes_aspect |= aspect.max(first) > aspect.min(first) * ASPECT_CHANGE_MAX;
+    }
+
+    /// Adds the properties of the frames that another decode of the same stream has returned.
+    pub(super) fn add_properties(&mut self, mut other: Self) {
+        self.interlaced += other.interlaced;
+        self.top_first += other.top_first;
+        self.is_3d |= other.is_3d;
+        self.packs_views |= other.packs_views;
+        self.has_captions |= other.has_captions;
+        self.changes_aspect |= other.changes_aspect;
+        self.timecodes.append(&mut other.timecodes);
+        self.properties.append(&mut other.properties);
+        if let Some(aspect) = other.aspect {
+            self.add_aspect(aspect);
+        }
     }
 
     /// Whether the packet that is displayed last has no frame.
@@ -140,63 +167,6 @@ pub(super) fn with_packets(tools: &Tools, file: &Path, frames: Vec<i64>) -> Opti
     agrees.then_some(video)
 }
 
-/// Takes the frames of an H.264 stream from its packets, and decodes only its key frames. Returns `None` if the packets may
-/// differ from the frames, or if a tool fails, because the full decode then finds the reason.
-///
-/// Each key frame must be an IDR picture that is displayed before all later packets. It resets the decoder, so the chunks
-/// share no packets, and their decoders return the same frames and errors as one decoder for the whole film.
-pub(super) fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
-    // The types of NAL units with the slices of IDR pictures and of other pictures (table 7-1 of H.264).
-    let (slices, read) = tool::both(
-        || packets_with(tools, file, ["5", "1"]),
-        || read_video(tools, file, true, &["-skip_frame", "nokey"]),
-    );
-    let (mut video, errors) = read.ok()?;
-    let times = |key: bool| -> Option<Vec<i64>> {
-        let packets = video.packets.iter().filter(|packet| packet.key == key);
-        packets.map(|packet| packet.pts).collect()
-    };
-    let (keys, others) = (times(true)?, times(false)?);
-    let are_keys_decoded = video.frames == keys;
-    video.frames = [&keys[..], &others[..]].concat();
-    video.frames.sort_unstable();
-    video.last_duration = video.last_packet?.1;
-    let pairs = video.packets.iter().zip(&video.frames);
-    let moved = pairs.filter(|(packet, pts)| packet.pts != Some(**pts));
-    let moved: Vec<&Packet> = moved.map(|(packet, _)| packet).collect();
-    let agrees = (errors.count, errors.incomplete_packets) == (0, 0)
-        && are_keys_decoded
-        && slices == Ok([keys, others])
-        && video.packets.first()?.key
-        && moved.iter().all(|packet| !packet.key)
-        // Some files state the times of decoding as those of the display.
-        && (delay == 0 || !moved.is_empty())
-        && !video.exceeds(delay)
-        && video.is_in_order()
-        && !video.has_hidden
-        && !video.has_early_display
-        // Each field can have its own packet.
-        && video.interlaced == 0;
-    agrees.then_some(video)
-}
-
-/// Returns, for each of these types of NAL units, the display times of the video packets that contain one.
-fn packets_with(tools: &Tools, file: &Path, units: [&str; 2]) -> Result<[Vec<i64>; 2], Failure> {
-    let mut command = tools.ffmpeg();
-    command.args(["-copyts", "-i"]).arg(file);
-    for (at, unit) in units.iter().enumerate() {
-        command.args(["-map", "0:V:0", &format!("-bsf:v:{at}")]);
-        command.arg(format!("filter_units=pass_types={unit}"));
-    }
-    command.args(["-c", "copy", "-copytb", "1", "-f", "framecrc", "-"]);
-    let mut times = [Vec::new(), Vec::new()];
-    tool::lines(command, |line| {
-        let stream = usize::from(line.starts_with("1,"));
-        times[stream].extend(tool::column(line, tool::TIME).and_then(|it| it.parse::<i64>().ok()));
-    })?;
-    Ok(times)
-}
-
 /// Decodes the video stream with these `options` of the decoder. If the container does not store all display times,
 /// ffprobe calculates them with `calculated_times`, but not always correctly.
 pub(super) fn read_video(
@@ -215,7 +185,7 @@ pub(super) fn read_video(
 }
 
 /// Runs an ffprobe command for a file, and collects the packets and frames that it prints.
-fn collect_video(
+pub(super) fn collect_video(
     tools: &Tools,
     mut command: Command,
     file: &Path,
@@ -238,16 +208,22 @@ fn collect_video(
             if let (Some(pts), false) = (pts, flags.contains('D')) {
                 video.start = Some(video.start.map_or(pts, |start| start.min(pts)));
             }
-            video.has_hidden |= flags.contains('D');
             video.has_early_display |= pts.zip(number("dts")).is_some_and(|(pts, dts)| pts < dts);
             let shown = pts.map(|pts| (pts, number("duration").unwrap_or(0)));
             video.last_packet = video.last_packet.max(shown);
+            if flags.contains('D') {
+                video.hidden.insert(video.packets.len());
+            } else {
+                video.last_visible_packet = video.last_visible_packet.max(shown);
+            }
             if video.packets.is_empty() {
                 video.position = number("pos").map_or(0, i64::unsigned_abs);
             }
             let key = flags.starts_with('K');
             video.packets.push(Packet { pts, key });
         }
+        video.changes_header |=
+            video.packets.len() > 1 && NEW_HEADERS.iter().any(|name| line.contains(name));
         video.is_3d |= line.contains(STEREO_3D);
         video.packs_views |= field(line, "stereo_mode").is_some_and(|mode| mode != "mono");
         video.has_captions |= line.contains(CAPTIONS);
@@ -279,8 +255,7 @@ fn collect_video(
                 let pixel =
                     field(line, "sample_aspect_ratio").and_then(|it| it.parse::<Ratio>().ok());
                 let aspect = width as f64 / height as f64 * pixel.map_or(1.0, Ratio::value);
-                let first = *video.aspect.get_or_insert(aspect);
-                video.changes_aspect |= aspect.max(first) > aspect.min(first) * ASPECT_CHANGE_MAX;
+                video.add_aspect(aspect);
             }
             if number("interlaced_frame") == Some(1) {
                 video.interlaced += 1;

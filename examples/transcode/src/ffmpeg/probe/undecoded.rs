@@ -25,6 +25,7 @@ pub(super) fn add(
     video: &VideoFrames,
     streams: &mut Streams,
 ) -> Result<(), Failure> {
+    streams.changes_header = video.changes_header;
     let is_hdr = streams.video.appearance.is_hdr();
     if report.has_alpha() && is_transparent(tools, file)? {
         streams.properties.insert(Property::Transparency);
