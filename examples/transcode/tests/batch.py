@@ -432,6 +432,34 @@ def cluster(case: Case) -> None:
     case.check_results(results)
 
 
+def demand(case: Case) -> None:
+    """A batch starts as many films as the workers take."""
+    case.start_cluster(slots=8)
+    films = {f"{name}.mp4": case.film(f"in/{name}.mp4") for name in "abcdef"}
+    holds = [case.hold(film) for film in films.values()]
+    command = case.start()
+    command.until("all films are held", lambda: all(map(case.is_held, films.values())))
+    for hold in holds:
+        hold.unlink()
+    command.ends(done=6)
+    case.check_results(films)
+
+
+def at_once(case: Case) -> None:
+    """--at-once limits the films although slots are free, and the longest films start first."""
+    case.start_cluster(slots=8)
+    _, middle, long = (case.film(f"in/{seconds}.mp4", seconds) for seconds in (1, 2, 3))
+    middle_hold, long_hold = case.hold(middle), case.hold(long)
+    command = case.start("--at-once=2")
+    command.until("the long films are held", lambda: case.is_held(middle) and case.is_held(long))
+    case.check_encoded(middle, long)
+    middle_hold.unlink()
+    command.until("two films are done", lambda: len(command.lines("done")) == 2)
+    assert "2.mp4" in command.lines("done")[0]
+    long_hold.unlink()
+    command.ends(done=3)
+
+
 def from_bucket(case: Case) -> None:
     """A prefix in a bucket is read like a directory."""
     film, paths = case.film("a.mkv"), "s3://films/in --output out"
@@ -475,7 +503,7 @@ def pipeline(case: Case) -> None:
 QUICK = [folder, refusals, dry_run, foreign_file, batch_upgrade.upgrade]
 ALL = [*QUICK, late_foreign_file, ctrl_c, space, skips, edited_result, other_source, ladder, failed_check, damage]
 ALL += [obstacle, refused_space, full_disk, missing_encoder]
-ALL += [changing_source, report, one_film, lock, terminal, cluster, from_bucket, to_bucket, pipeline]
+ALL += [changing_source, report, one_film, lock, terminal, cluster, demand, at_once, from_bucket, to_bucket, pipeline]
 ALL += [*batch_library.ALL, batch_upgrade.upgrade_years_later]
 
 

@@ -19,6 +19,8 @@ use std::path::Path;
 pub(super) const AT_ONCE: usize = 4;
 /// The length of the part of a key that identifies the name of the result.
 pub(super) const PREFIX: usize = 16;
+/// Estimates the work of a film whose header is unknown. This is about 1080p at 16 Mbit/s.
+const PIXEL_SECONDS_PER_BYTE: u64 = 1;
 
 /// A film that needs work.
 pub(super) struct Task<'a> {
@@ -41,7 +43,29 @@ pub(super) struct Extent {
     pixels: f64,
 }
 
+impl Extent {
+    fn pixel_seconds(self) -> f64 {
+        self.length_s * self.pixels
+    }
+}
+
 impl Task<'_> {
+    /// Returns the length of the film times the pixels of a frame, which measures the work of its encoding.
+    pub(super) fn pixel_seconds(&self) -> u64 {
+        let bytes = self.source.size().unwrap_or(0);
+        let estimate = bytes.saturating_mul(PIXEL_SECONDS_PER_BYTE);
+        self.extent
+            .map_or(estimate, |extent| extent.pixel_seconds() as u64)
+    }
+
+    /// Returns the space that the source takes on the client while the film is in progress.
+    pub(super) fn download_bytes(&self) -> u64 {
+        match self.source {
+            File::Local(_) => 0,
+            File::Object(..) => self.source.size().unwrap_or(0),
+        }
+    }
+
     /// Returns the place for a result in this form.
     pub(super) fn place(&self, package: Package) -> &Place {
         &self.places[self.position(package)]
@@ -83,7 +107,7 @@ impl Batch<'_> {
         };
         let state = self.examine(&mut task, naming.former.as_ref(), row).await;
         row.state = state.unwrap_or_else(|error| State::failed(&error));
-        row.pixel_seconds = task.extent.map(|extent| extent.length_s * extent.pixels);
+        row.pixel_seconds = task.extent.map(Extent::pixel_seconds);
         matches!(row.state, State::Waiting(_)).then_some(task)
     }
 

@@ -1,5 +1,6 @@
 //! The queue that encodes the films: a cluster, or the one of `--local`.
 
+use super::admission::{Backlog, FILMS_MAX};
 use super::local::Local;
 use super::space::Room;
 use crate::item::Request;
@@ -15,9 +16,16 @@ use std::time::Duration;
 
 /// The time in which the cluster must respond at the start of a command, and after a film has failed.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
+/// The number of consecutive films that share a connection. A server admits 100 requests at a time on each, and every film
+/// keeps one open, so further requests would wait for seconds.
+const FILMS_PER_CONNECTION: usize = 32;
 
 pub(super) struct Engine<'a> {
     queue: Queue,
+    /// The clients that the films use in turn. The first is `queue`, and the others connect at their first request.
+    clients: Vec<Queue>,
+    /// The number of films that have started.
+    started: Cell<usize>,
     blobs: Blobs,
     /// The name of the queue.
     name: &'a str,
@@ -43,8 +51,15 @@ impl<'a> Engine<'a> {
                 .await?
                 .context(run::NO_BLOBS)?,
         };
+        let queue = queue.blobs(blobs.clone());
+        let mut clients = vec![queue.clone()];
+        for _ in 1..usize::from(FILMS_MAX).div_ceil(FILMS_PER_CONNECTION) {
+            clients.push(job::connect(&config)?.blobs(blobs.clone()));
+        }
         Ok(Self {
-            queue: queue.blobs(blobs.clone()),
+            queue,
+            clients,
+            started: Cell::new(0),
             blobs,
             name: &options.queue,
             local: None,
@@ -56,6 +71,8 @@ impl<'a> Engine<'a> {
     pub(super) fn local(local: &'a Local, name: &'a str, keeps: usize) -> Self {
         Self {
             queue: local.queue.clone(),
+            clients: vec![local.queue.clone()],
+            started: Cell::new(0),
             blobs: local.blobs.clone(),
             name,
             local: Some(local),
@@ -77,6 +94,15 @@ impl<'a> Engine<'a> {
         self.advice.clone()
     }
 
+    /// Returns the jobs of the queue, unless the query fails. The films themselves report an outage.
+    pub(super) async fn backlog(&self) -> Option<Backlog> {
+        let counts = self.queue.inspect(self.name).await.ok()?.counts;
+        Some(Backlog {
+            ready: counts.ready,
+            leased: counts.leased,
+        })
+    }
+
     /// Waits until there is room for the copies of a source with this size.
     pub(super) async fn reserve(&self, key: &str, bytes: u64) -> anyhow::Result<Option<Room<'a>>> {
         match self.local {
@@ -94,7 +120,7 @@ impl<'a> Engine<'a> {
     ) -> anyhow::Result<(Film, Blob)> {
         let pipeline = if self.local.is_some() { key } else { self.name };
         let start = start::start_in(
-            &self.queue,
+            self.next_client(),
             (pipeline, self.name),
             source,
             request,
@@ -107,6 +133,12 @@ impl<'a> Engine<'a> {
             }
             None => start.await,
         }
+    }
+
+    fn next_client(&self) -> &Queue {
+        let number = self.started.get();
+        self.started.set(number + 1);
+        &self.clients[number / FILMS_PER_CONNECTION % self.clients.len()]
     }
 
     /// Frees the copies of a film, unless the next command `can_continue` it. Fails if the queue does.

@@ -56,6 +56,7 @@ impl Batch<'_> {
         task: &Task<'_>,
         started: &mut Option<Film>,
     ) -> anyhow::Result<Facts> {
+        let upload = self.turns.upload().await;
         self.screen.step(task.at, "copying");
         let (download, staging) = (self.output.scratch()?, self.output.scratch()?);
         let version = task.source.version();
@@ -67,16 +68,27 @@ impl Batch<'_> {
         let tools = self.tools.clone().with_scratch(download.path());
         let request = self.request(task, &source).await;
         let (film, copy) = engine.start(&task.key, &source, &request).await?;
+        self.turns.queued(task.at, upload);
         let film = started.insert(film);
         let mut content = Content {
             size: copy.size,
             sha256: copy.sha256.to_string(),
             version,
         };
+        // The film can wait for others, so the screen applies the patience to the whole batch.
+        let show = |progress| self.screen.progress(task.at, progress);
+        let survey = async {
+            let _turn = self
+                .turns
+                .spare_check()
+                .filter(|_| !self.options.skips_checks)?;
+            order::survey(&tools, &source, &self.settings).await.ok()
+        };
+        let (followed, survey) = tokio::join!(film.follow(Duration::MAX, show), survey);
+        self.screen.step(task.at, "waiting");
+        let _turn = self.turns.check(task.at).await;
         let checked = async {
-            // The film can wait for others, so the screen applies the patience to the whole batch.
-            film.follow(Duration::MAX, |it| self.screen.progress(task.at, it))
-                .await?;
+            followed?;
             self.screen.step(task.at, "checking");
             let summary = film
                 .fetch(engine.blobs(), staging.path())
@@ -85,9 +97,16 @@ impl Batch<'_> {
             let checks = match self.options.skips_checks {
                 true => Vec::new(),
                 false => {
-                    order::check(&tools, &source, staging.path(), &summary, &self.settings, None)
-                        .await?
-                        .checks
+                    order::check(
+                        &tools,
+                        &source,
+                        staging.path(),
+                        &summary,
+                        &self.settings,
+                        survey,
+                    )
+                    .await?
+                    .checks
                 }
             };
             anyhow::Ok((summary, checks))
@@ -129,6 +148,7 @@ impl Batch<'_> {
     /// Each chunk costs a start of ffmpeg and a key frame, so on one host, a short film has only one for each core.
     async fn request(&self, task: &Task<'_>, source: &Path) -> Request {
         let mut settings = self.settings.clone();
+        settings.skips_checks = self.options.skips_checks;
         if self.options.local && settings.chunk_seconds.is_none() {
             let extent = match task.source {
                 File::Local(_) => task.extent,

@@ -2,8 +2,10 @@
 //! any time, and does only what is missing.
 //!
 //! The command finds the films (`scan`), names their results (`names`, `earlier`), and decides which need work (`decide`). Each of those
-//! becomes one run (`film`) on a cluster or in this process (`engine`), and is delivered to the `output`.
+//! becomes one run (`film`) on a cluster or in this process (`engine`), and is delivered to the `output`. The `schedule` starts
+//! films as `admission` allows, and they take `turns` at the steps that load the client.
 
+mod admission;
 mod command;
 mod decide;
 mod earlier;
@@ -18,11 +20,13 @@ mod record;
 mod renew;
 mod sameness;
 pub(crate) mod scan;
+mod schedule;
 mod screen;
 mod single;
 mod space;
 pub(crate) mod summary;
 pub(crate) mod tally;
+mod turns;
 
 pub use options::Options;
 
@@ -35,13 +39,14 @@ use command::Command;
 use decide::Task;
 use earlier::Naming;
 use engine::Engine;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use local::Local;
 use output::Output;
 use scan::Found;
 use screen::Screen;
 use std::time::{Duration, Instant};
 use tally::{Row, Tally};
+use turns::Turns;
 
 /// What all films of a command share.
 struct Batch<'a> {
@@ -50,6 +55,7 @@ struct Batch<'a> {
     settings: Settings,
     output: Output,
     screen: Screen,
+    turns: Turns,
 }
 
 /// Runs `transcode run`, for one film or for a batch.
@@ -86,15 +92,19 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
         settings,
         output,
         screen: Screen::new(found.sources.len(), options.dry_run),
+        turns: Turns::new(local::cores()),
     };
     let namings = batch.name_all(&found).await?;
-    let tasks = batch.decide_all(&found, &namings).await;
+    let mut tasks = batch.decide_all(&found, &namings).await;
     if options.dry_run || !tasks.is_empty() {
         batch.screen.warn();
     }
     let worked = match cluster {
         _ if options.dry_run => Ok(()),
-        Some(engine) => batch.work(&engine, tasks).await,
+        Some(engine) => {
+            schedule::longest_first(&mut tasks);
+            batch.work(&engine, tasks).await
+        }
         None => batch.work_locally(&found, &namings, tasks).await,
     };
     let tally = Tally {
@@ -165,20 +175,19 @@ impl Batch<'_> {
             None => undecided.iter().any(|it| key.starts_with(it)),
         };
         let local = Local::open(dir, is_wanted, |note| self.screen.line(note)).await?;
-        // The worker continues these films at once.
+        // The worker continues these films at once. The others keep their order: one film occupies all cores of a host, and
+        // the longest films together would need the most space.
         tasks.sort_by_key(|it| !local.has_begun(&it.key));
         let name = &self.options.one.queue;
-        let engine = Engine::local(&local, name, self.options.films_at_once());
+        let engine = Engine::local(&local, name, self.options.local_films());
         local.serve(name, Box::pin(self.work(&engine, tasks))).await
     }
 
     /// Transcodes the films. It fails only if no film can continue.
     async fn work(&self, engine: &Engine<'_>, tasks: Vec<Task<'_>>) -> anyhow::Result<()> {
-        let films = stream::iter(&tasks).map(|task| self.transcode(engine, task));
-        let films = films.buffer_unordered(self.options.films_at_once());
         let patience = Duration::from_secs(self.options.one.patience);
         tokio::select! {
-            ended = films.try_collect() => ended,
+            ended = self.transcode_all(engine, &tasks) => ended,
             stalled = self.screen.watch(patience, engine.advice()) => Err(stalled),
         }
     }

@@ -1,5 +1,6 @@
 //! The command line of `transcode run`.
 
+use super::admission::{FILMS_MAX, Limit};
 use super::{file, local, refusal};
 use crate::destination::has_extension;
 use crate::film::settings::Settings;
@@ -9,8 +10,7 @@ use quorate_core::runtime::settings::LogFormat;
 use quorate_core::runtime::{self, Pattern, telemetry};
 use std::path::{Path, PathBuf};
 
-/// The default of `--at-once` on a cluster, and its largest one with `--local`.
-const ON_CLUSTER: usize = 4;
+/// The largest default of `--at-once` with `--local`.
 const LOCAL_MAX: usize = 8;
 
 /// The options of `transcode run`.
@@ -40,8 +40,8 @@ pub struct Options {
     /// Give the results of version 0.1.2 the tags that galleries read, and the time of their sources; a batch encodes nothing for that
     #[arg(long)]
     pub(crate) renew: bool,
-    /// The films of a batch that are in progress at a time; by default 4, or with --local 2 to 8 for the number of cores
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    /// The films of a batch that are in progress at a time; by default as many as keep the workers busy, or with --local 2 to 8 for the number of cores
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(FILMS_MAX)))]
     pub(crate) at_once: Option<u16>,
     /// Only the benchmark sets this.
     #[arg(skip)]
@@ -85,13 +85,19 @@ impl Options {
         }
     }
 
-    pub(super) fn films_at_once(&self) -> usize {
-        match (self.at_once, self.local) {
-            (Some(films), _) => films.into(),
-            // One film is copied and one is checked while the others keep the cores busy.
-            (None, true) => (2 + local::cores() / 2).min(LOCAL_MAX),
-            (None, false) => ON_CLUSTER,
+    pub(super) fn limit(&self) -> Limit {
+        if self.local {
+            return Limit::Fixed(self.local_films());
         }
+        let fixed = |films: u16| Limit::Fixed(films.into());
+        self.at_once.map_or(Limit::Demand, fixed)
+    }
+
+    /// Returns the number of films in progress with `--local`.
+    pub(super) fn local_films(&self) -> usize {
+        // One film is copied and one is checked while the others keep the cores busy.
+        let default = (2 + local::cores() / 2).min(LOCAL_MAX);
+        self.at_once.map_or(default, usize::from)
     }
 
     /// Shows the warnings of the library, such as those about a full disk or an outage of a bucket.

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 /// The time between two updates of the totals.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The share of the encoding in the work for a film. Most of the rest are the checks.
-const ENCODING: f64 = 0.8;
+/// The share of the chunks in the work for a film. The rest are its copies, its split and its last checks.
+const ENCODING: f64 = 0.9;
 /// The first chunks wait for copies and splits, so they would give too long an estimate.
 const ESTIMATE_DELAY: Duration = Duration::from_secs(15);
 /// The columns before the name of a running film, with that of an ellipsis.
@@ -264,6 +264,6 @@ mod tests {
             shares: [(0, (0.25, 0.5))].into(),
             ..Films::default()
         };
-        assert_eq!(films.work(), (200.0, 1600.0));
+        assert_eq!(films.work(), (225.0, 1550.0));
     }
 }
