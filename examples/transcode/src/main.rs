@@ -9,7 +9,7 @@ use quorate_core::signals::EndSignals;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use transcode::demo::{self, Verdict, bench_batch, family};
+use transcode::demo::{self, Verdict, bench_batch, family, scale};
 use transcode::ffmpeg::{Failure, Tools, Unavailable, tether, tethered_tools, tool};
 use transcode::film::tracks::Selection;
 use transcode::film::{test_film, verify};
@@ -45,8 +45,9 @@ enum Command {
   transcode demo film.mov --ladder 720p,480p --package hls")]
     Demo(demo::Options),
     /// Compare the times for one film and for a batch with those of ffmpeg
-    #[command(after_help = "Example:
-  transcode bench film.mov --rounds 1")]
+    #[command(after_help = "Examples:
+  transcode bench film.mov --rounds 1
+  transcode bench --scale")]
     Bench(bench_batch::Options),
     /// Do one job of a queue; `quorate work` calls this on each worker
     #[command(after_help = "Example:
@@ -99,9 +100,12 @@ enum Command {
 fn main() -> ExitCode {
     // If a program with a worker agent uses this binary, the agent supervises its commands with it.
     quorate_runner::init();
-    let matches = help::parse_or_exit(Cli::command, transcode::help::pages);
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    match execute(cli.command) {
+    let outcome = scale::stand_in::act().unwrap_or_else(|| {
+        let matches = help::parse_or_exit(Cli::command, transcode::help::pages);
+        let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        execute(cli.command)
+    });
+    match outcome {
         Ok(code) => code,
         Err(error) => {
             eprintln!("transcode: {error:#}");

@@ -194,16 +194,16 @@ async fn test_film(tools: &Tools, file: PathBuf) -> anyhow::Result<PathBuf> {
 }
 
 /// Measures the time, and the processor time of this process, the nodes, the workers and their commands.
-struct Stopwatch(Instant, f64);
+pub(super) struct Stopwatch(Instant, f64);
 
 impl Stopwatch {
-    fn start(cluster: &Cluster) -> Self {
+    pub(super) fn start(cluster: &Cluster) -> Self {
         let nodes = cluster.nodes.iter().map(|node| &node.process);
         let others = nodes.chain(&cluster.workers).map(|it| processor_s(it.id()));
         Self(Instant::now(), processor_s("self") + others.sum::<f64>())
     }
 
-    fn read(&self, cluster: &Cluster) -> [f64; 2] {
+    pub(super) fn read(&self, cluster: &Cluster) -> [f64; 2] {
         let now = Self::start(cluster);
         [(now.0 - self.0).as_secs_f64(), now.1 - self.1]
     }

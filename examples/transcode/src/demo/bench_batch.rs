@@ -1,7 +1,7 @@
 //! Measures a batch with `--local`, with and without its checks, against a loop over ffmpeg with the same settings and cores.
 
-use super::Verdict;
 use super::bench::{self, judge, processor_s};
+use super::{Verdict, scale};
 use crate::batch::{self, scan};
 use crate::ffmpeg::{Failure, Tools};
 use crate::film::recipe::Recipe;
@@ -29,7 +29,7 @@ const UNCHECKED: usize = 0;
 const FFMPEG: usize = 1;
 const CHECKED: usize = 2;
 /// The highest ratios of the time of a phase to that of the loop.
-const AIMS: [(usize, f64); 2] = [(UNCHECKED, 1.1), (CHECKED, 1.3)];
+const AIMS: [(usize, f64); 2] = [(UNCHECKED, 1.1), (CHECKED, 1.2)];
 
 /// The options of `transcode bench`.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,10 +41,16 @@ pub struct Options {
     /// Measure only the batch of test films
     #[arg(long, conflicts_with = "film")]
     batch: bool,
+    #[command(flatten)]
+    many: scale::Options,
 }
 
-/// Measures one film, a batch, or both.
-pub async fn run(tools: &Tools, Options { one, batch }: &Options) -> anyhow::Result<Verdict> {
+/// Measures one film, a batch, both, or the speedup of many workers.
+pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
+    let Options { one, batch, many } = options;
+    if many.scale {
+        return Box::pin(scale::run(tools, one, many)).await;
+    }
     if !batch && !one.film.as_deref().is_some_and(Path::is_dir) {
         let verdict = bench::run(tools, one).await?;
         if one.film.is_some() || verdict == Verdict::Failed {

@@ -180,8 +180,16 @@ impl Cluster {
 
     /// Starts a further worker, which runs one job at a time.
     pub fn start_worker(&mut self) -> anyhow::Result<()> {
+        self.start_worker_with(BTreeMap::new())
+    }
+
+    /// Starts a further worker with additional environment variables.
+    pub(super) fn start_worker_with(
+        &mut self,
+        env: BTreeMap<String, String>,
+    ) -> anyhow::Result<()> {
         let name = format!("worker-{}", self.workers.len() + 1);
-        let recipe = Recipe {
+        let mut recipe = Recipe {
             program: self.site.quorate.clone(),
             args: [
                 "work",
@@ -209,6 +217,7 @@ impl Cluster {
             log: self.site.logs().join(format!("{name}.log")),
             name,
         };
+        recipe.env.extend(env);
         self.workers.push(recipe.start()?);
         Ok(())
     }

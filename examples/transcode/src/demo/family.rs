@@ -4,7 +4,7 @@
 //! end with them. The demo is a *subreaper*, so the kernel makes it the parent of all others, and they are killed here.
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// Maximum time to end all descendants.
@@ -23,7 +23,7 @@ pub fn adopt_orphans() {
 pub fn end() -> usize {
     let own = std::process::id().cast_signed();
     let end = Instant::now() + PATIENCE;
-    let mut killed = std::collections::BTreeSet::new();
+    let mut killed = BTreeSet::new();
     loop {
         let left = descendants(own, &parents());
         if left.is_empty() || Instant::now() > end {
@@ -41,7 +41,12 @@ pub fn end() -> usize {
 }
 
 /// Returns the parent of every visible process.
-fn parents() -> BTreeMap<i32, i32> {
+pub(super) fn parents() -> BTreeMap<i32, i32> {
+    parents_except(&BTreeSet::new())
+}
+
+/// Returns the parent of every visible process that is not among the `skipped` ones.
+pub(super) fn parents_except(skipped: &BTreeSet<i32>) -> BTreeMap<i32, i32> {
     let Ok(entries) = std::fs::read_dir("/proc") else {
         return BTreeMap::new();
     };
@@ -49,6 +54,9 @@ fn parents() -> BTreeMap<i32, i32> {
         .flatten()
         .filter_map(|entry| {
             let pid = entry.file_name().to_str()?.parse().ok()?;
+            if skipped.contains(&pid) {
+                return None;
+            }
             let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
             Some((pid, parent(&stat)?))
         })
@@ -61,7 +69,7 @@ fn parent(stat: &str) -> Option<i32> {
     rest.split_whitespace().nth(1)?.parse().ok()
 }
 
-fn descendants(of: i32, parents: &BTreeMap<i32, i32>) -> Vec<i32> {
+pub(super) fn descendants(of: i32, parents: &BTreeMap<i32, i32>) -> Vec<i32> {
     let mut found = Vec::new();
     let mut ancestors = vec![of];
     while let Some(ancestor) = ancestors.pop() {

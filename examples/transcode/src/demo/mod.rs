@@ -16,6 +16,8 @@ pub mod http;
 pub mod ports;
 pub mod process;
 pub mod pulse;
+#[doc(hidden)]
+pub mod scale;
 pub mod worker;
 
 use crate::ffmpeg::Tools;

@@ -15,6 +15,7 @@ mod one_decode;
 mod programs;
 mod properties;
 mod results;
+mod scale;
 mod sound;
 mod split;
 mod verdicts;
