@@ -9,6 +9,7 @@
 //! | 1 | another failure of this host: another attempt may succeed |
 
 mod package;
+pub(crate) mod payload;
 mod split;
 
 use crate::ffmpeg::probe::{self, DecodedSound};
@@ -22,6 +23,7 @@ use crate::film::tracks::Track;
 use crate::film::verdict::ChunkVerdict;
 pub use crate::json::read_json;
 use crate::json::write_json;
+use payload::Payload;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::PathBuf;
@@ -219,7 +221,8 @@ pub fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
 
 fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
     let outputs = &contract.outputs;
-    let made = match read_json(&contract.item)? {
+    let piece: Payload<Piece> = read_json(&contract.item)?;
+    let made = match piece.content {
         Piece::Extras => {
             for file in contract.input_files()? {
                 let to = outputs.join(file.file_name().unwrap_or_default());
@@ -250,5 +253,9 @@ fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
             }
         }
     };
-    write_json(&outputs.join(PAYLOAD_FILE), &made)
+    let result = Payload {
+        content: made,
+        is_guarded: piece.is_guarded,
+    };
+    write_json(&outputs.join(PAYLOAD_FILE), &result)
 }

@@ -199,6 +199,7 @@ impl Batch<'_> {
 
     pub(super) fn name_result(&self, row: &mut Row, place: &Place) {
         row.result = shown(&self.output.as_named(&place.good));
+        row.result_name.clone_from(&place.good.name);
     }
 
     /// Moves the result that a renamed source had before, if it is unedited and its new name is free. Returns whether it moves.

@@ -176,7 +176,7 @@ impl Output {
         Ok(entries.try_collect().await?)
     }
 
-    async fn file(&self, name: &Path) -> anyhow::Result<Option<File>> {
+    pub(super) async fn file(&self, name: &Path) -> anyhow::Result<Option<File>> {
         let path = self.root.join(name);
         Ok(match &self.bucket {
             Some(bucket) => {
@@ -308,7 +308,7 @@ impl Output {
         Ok(())
     }
 
-    async fn put(&self, file: PathBuf, name: PathBuf) -> anyhow::Result<()> {
+    pub(super) async fn put(&self, file: PathBuf, name: PathBuf) -> anyhow::Result<()> {
         if let Some(bucket) = &self.bucket {
             bucket
                 .store_with_type(&file, key(&name)?, media_type(&file))

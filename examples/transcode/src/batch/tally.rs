@@ -85,6 +85,8 @@ pub(crate) struct Row {
     /// That path, and the one of the result, as lines.
     pub(crate) source: String,
     pub(crate) result: String,
+    /// The path of the result below the output.
+    pub(super) result_name: PathBuf,
     /// The size of the source.
     pub(crate) bytes: u64,
     /// The pixels of a frame times the length of the film, which predicts the work better than its size.
@@ -104,6 +106,7 @@ impl Row {
             source: shown(&path),
             path,
             result: String::new(),
+            result_name: PathBuf::new(),
             bytes,
             pixel_seconds: None,
             missing_tracks: None,

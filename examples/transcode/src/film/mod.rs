@@ -4,6 +4,8 @@ pub mod appearance;
 pub(crate) mod cause;
 pub mod codec;
 pub mod encode;
+#[doc(hidden)]
+pub mod encoder;
 pub mod extras;
 pub mod join;
 pub mod labels;

@@ -2,6 +2,7 @@
 //! with.
 
 use super::codec::{Codec, PRESETS};
+use super::encoder::EncoderChoice;
 use super::ladder::Rung;
 use super::quality::Target;
 use super::tracks::Selection;
@@ -26,6 +27,21 @@ pub struct Settings {
     /// The video codec
     #[arg(long, value_enum, default_value = "h264", help_heading = "Picture")]
     pub codec: Codec,
+    /// Another encoder than the usual one
+    #[command(flatten)]
+    #[serde(flatten)]
+    #[doc(hidden)]
+    pub encoder: EncoderChoice,
+    /// Copy video that already has the wanted codec, size and colors, instead of encoding it
+    #[arg(long, help_heading = "Picture")]
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub copy_same_codec: bool,
+    /// If encoding does not save a tenth, copy the tracks or the file of the source instead
+    #[arg(long, help_heading = "Picture")]
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub only_if_smaller: bool,
     /// The form of the result; by default that of the output's extension, or else mp4, and mkv for a film whose subtitles or
     /// fonts MP4 cannot hold
     #[arg(long, value_enum)]
@@ -46,6 +62,11 @@ pub struct Settings {
     /// Write 8 bits even if the source has more; few devices play H.264 with 10 bits
     #[arg(long, help_heading = "Picture")]
     pub eight_bit: bool,
+    /// Encode the sound, or copy each track that the container can hold
+    #[arg(long, value_enum, default_value = "aac", help_heading = "Tracks")]
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub audio_codec: AudioCodec,
     /// Bit rate of the sound for each pair of channels, in kbit/s
     #[arg(long, default_value_t = 160, value_parser = clap::value_parser!(u32).range(16..=1024), help_heading = "Tracks")]
     pub audio_kbps: u32,
@@ -70,6 +91,21 @@ pub struct Settings {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_checks: bool,
+}
+
+/// A setting that version 0.1.2 lacks is stored only if it is used, so that the keys and records of other films stay the same.
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The values of `--audio-codec`.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum AudioCodec {
+    #[default]
+    Aac,
+    Copy,
 }
 
 /// The form of the result.
@@ -113,6 +149,15 @@ impl Settings {
             package: Some(package),
             ..self.clone()
         }
+    }
+
+    /// Whether a worker of version 0.1.2 would ignore one of the settings.
+    pub(crate) fn has_newer_options(&self) -> bool {
+        self.copy_same_codec
+            || self.only_if_smaller
+            || self.tracks.sdr
+            || !is_default(&self.audio_codec)
+            || !is_default(&self.encoder)
     }
 
     /// Whether the result is a directory and not a file.

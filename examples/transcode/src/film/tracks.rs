@@ -2,6 +2,7 @@
 
 use super::language;
 use super::property::Property;
+use super::settings::is_default;
 use super::tags::{EXACT_LANGUAGE, Tags};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
@@ -101,6 +102,11 @@ pub struct Selection {
         help_heading = "Tracks"
     )]
     pub drop: Vec<Property>,
+    /// Convert HDR to the usual colors (BT.709), and write 8 bits, so that the result plays everywhere
+    #[arg(long, help_heading = "Picture")]
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub sdr: bool,
 }
 
 impl Selection {
@@ -130,6 +136,7 @@ impl Default for Selection {
             audio: "all".to_owned(),
             subtitles: "all".to_owned(),
             drop: Vec::new(),
+            sdr: false,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The job that joins the results of a film.
 
+use super::payload::Payload;
 use super::{AudioSource, Contract, Made, SUMMARY_FILE, read_json};
 use crate::ffmpeg::tool::cannot;
 use crate::ffmpeg::{Failure, Tools};
@@ -26,7 +27,7 @@ pub(super) fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
 /// One line of the manifest: the outputs of one job that encoded.
 #[derive(Debug, Deserialize)]
 struct ManifestLine {
-    payload: Made,
+    payload: Payload<Made>,
     inputs: Vec<ManifestFile>,
 }
 
@@ -57,10 +58,15 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
         .lines()
         .map(|line| serde_json::from_str(line).map_err(invalid));
     let mut lines: Vec<ManifestLine> = lines.collect::<Result<_, _>>()?;
-    let at = lines.iter().position(|line| line.payload == Made::Extras);
+    let at = lines
+        .iter()
+        .position(|line| line.payload.content == Made::Extras);
     let at = at.ok_or_else(|| Failure::unreadable("the manifest does not contain the plan"))?;
     let extras = lines.remove(at);
-    if lines.iter().any(|line| line.payload == Made::Extras) {
+    if lines
+        .iter()
+        .any(|line| line.payload.content == Made::Extras)
+    {
         return Err(Failure::unreadable(
             "the join has received several films; add by = \"input\" to the stage package, or use `transcode run`",
         ));
@@ -75,7 +81,7 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
     summary.verdicts.source_sounds = std::mem::take(&mut summary.plan.decoded_sounds);
     let mut expected = 0;
     for line in &lines {
-        match &line.payload {
+        match &line.payload.content {
             Made::Audio { source, verdict } => {
                 let track = summary.plan.streams.audio.get(parts.audio.len());
                 if track.map(|track| AudioSource::new(&summary.plan, track)) != Some(*source) {

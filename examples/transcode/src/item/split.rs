@@ -3,6 +3,7 @@
 //! A later attempt skips as many items as were emitted before, and a worker of any version can run it. The order is therefore
 //! fixed: the audio tracks, the extras, and the chunks by their numbers.
 
+use super::payload::Payload;
 use super::{AudioSource, Contract, PAYLOAD_FILE, Piece, Request, SUMMARY_FILE, read_json};
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 pub(super) fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
-    let request: Request = read_json(&contract.item)?;
+    let request = read_json::<Payload<Request>>(&contract.item)?.content;
     let settings = request.final_settings();
     let source = contract.input()?;
     let plan = plan_film(tools, &source, &settings)?;
@@ -132,14 +133,18 @@ impl Job<'_> {
     fn emit(&self, position: usize, piece: &Piece, files: &[PathBuf]) -> Result<(), Failure> {
         let name = format!("{position:06}");
         let draft = self.dir.join(&name);
-        write_item(&draft, piece, files)?;
+        let payload = Payload {
+            content: piece,
+            is_guarded: self.summary.recipe.settings.has_newer_options(),
+        };
+        write_item(&draft, &payload, files)?;
         let item = self.items.join(name);
         fs::rename(draft, &item).map_err(cannot("write", &item))
     }
 }
 
 /// Creates the directory of an item, and moves its files into it.
-fn write_item(item: &Path, piece: &Piece, files: &[PathBuf]) -> Result<(), Failure> {
+fn write_item(item: &Path, piece: &Payload<&Piece>, files: &[PathBuf]) -> Result<(), Failure> {
     fs::create_dir(item).map_err(cannot("create", item))?;
     for file in files {
         let to = item.join(file.file_name().unwrap_or_default());

@@ -1,6 +1,7 @@
 //! The jobs of a film and their attempts, as the queue recorded them.
 
 use super::start::{Film, LABEL};
+use crate::item::payload::Payload;
 use crate::item::{ENCODE, EXIT_UNREADABLE, Piece, SPLIT};
 use quorate_core::error::Error;
 use quorate_core::legacy;
@@ -48,7 +49,8 @@ pub fn name(view: &JobView) -> String {
 
 fn describe(view: &JobView) -> (Kind, String) {
     let stage = view.stage.as_ref().map(|stage| stage.name.as_str());
-    match (stage, serde_json::from_slice(&view.job.payload)) {
+    let piece = serde_json::from_slice::<Payload<Piece>>(&view.job.payload);
+    match (stage, piece.map(|piece| piece.content)) {
         (Some(SPLIT), _) => (Kind::Split, "split".to_owned()),
         (Some(ENCODE), Ok(Piece::Chunk { number, .. })) => (Kind::Chunk, format!("chunk {number}")),
         (Some(ENCODE), Ok(Piece::Audio { number, .. })) => {

@@ -7,6 +7,7 @@ use super::watch::worker_advice;
 use crate::ffmpeg::Failure;
 use crate::film::settings::Settings;
 use crate::item::Request;
+use crate::item::payload::Payload;
 use anyhow::Context as _;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_work_queue::{Blob, Code, NewRun, PipelineSpec, Queue, Run, RunState};
@@ -75,7 +76,11 @@ pub(crate) async fn start_in(
     std::os::unix::fs::symlink(source, &link).context("cannot create a temporary file")?;
     let blob = queue.upload(&link).await?;
     let key = key(&blob.sha256, place, &request.settings)?;
-    let mut item = queue.item(request).await?;
+    let payload = Payload {
+        content: request,
+        is_guarded: request.settings.has_newer_options(),
+    };
+    let mut item = queue.item(&payload).await?;
     item.inputs.push(blob.clone());
     item.labels.push((LABEL.into(), key.as_str().into()));
     let mut new = NewRun::new(vec![item]);
