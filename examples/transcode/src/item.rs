@@ -43,6 +43,8 @@ pub const PACKAGE: &str = "package";
 pub const SUMMARY_FILE: &str = "summary.json";
 /// The file of an output directory that becomes the payload of the next job.
 const PAYLOAD_FILE: &str = "result.json";
+/// The output of the job of an audio track.
+const AUDIO_FILE: &str = "audio.m4a";
 
 /// The payload of the first stage, whose input is the film.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -100,6 +102,9 @@ pub enum Piece {
         /// Its stream and its start.
         source: AudioSource,
     },
+    /// An audio track that is passed on as it is.
+    #[doc(hidden)]
+    CopiedAudio { number: usize, source: AudioSource },
     /// A chunk.
     Chunk {
         /// Its number, from 0.
@@ -231,10 +236,19 @@ fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
             Made::Extras
         }
         Piece::Audio { kbps, source, .. } => {
-            let file = tool::absolute(&outputs.join("audio.m4a"))?;
+            let file = tool::absolute(&outputs.join(AUDIO_FILE))?;
             encode::audio(tools, kbps, &contract.input()?, &file)?;
             let verdict = probe::decode_sound(tools, &file)?;
             Made::Audio { source, verdict }
+        }
+        Piece::CopiedAudio { source, .. } => {
+            // The join recognizes Matroska by its content.
+            let file = outputs.join(AUDIO_FILE);
+            fs::copy(contract.input()?, &file).map_err(cannot("write", &file))?;
+            Made::Audio {
+                source,
+                verdict: None,
+            }
         }
         Piece::Chunk {
             number,

@@ -3,6 +3,8 @@
 use crate::destination::Destination;
 use crate::ffmpeg::streams::{self, Streams};
 use crate::ffmpeg::{Failure, Tools};
+use crate::film::copy::Forecast;
+use crate::film::copy::film::{CheckedFilm, Copier};
 use crate::film::mp4::GalleryTags;
 use crate::film::settings::{Package, Settings};
 use crate::film::summary::Summary;
@@ -15,7 +17,7 @@ use crate::job::{baseline, blocking};
 use crate::report::{self, Account, html};
 use crate::run::Task;
 use crate::say::Teller;
-use quorate_work_queue::Blobs;
+use quorate_work_queue::{Blobs, JobView};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use tokio::task::JoinHandle;
@@ -75,18 +77,27 @@ pub(crate) async fn check(
     settings: &Settings,
     survey: Option<SourceSurvey>,
 ) -> anyhow::Result<verify::Verified> {
-    let verdicts = summary.verdicts.clone();
     let (tools, source) = (tools.clone(), source.to_owned());
     let (result, settings) = (result.to_owned(), settings.clone());
     let lacks_tags =
         summary.is_of_older_worker() && summary.recipe.settings.package() == Package::Mp4;
+    let stated = summary.clone();
     let mut verified = blocking(move || {
         if lacks_tags {
             add_gallery_tags(&tools, &source, &result)?;
         }
         let read_now = || Survey::of_source(&tools, &source, &settings.tracks);
         let survey = || survey.unwrap_or_else(read_now);
-        verify::verify_with_verdicts(&tools, &source, &result, &settings, &verdicts, survey)
+        let mut verified = verify::verify_with_verdicts(
+            &tools,
+            &source,
+            &result,
+            &settings,
+            &stated.verdicts,
+            survey,
+        )?;
+        (verified.checks).extend(verify::copied_sounds(&tools, &source, &result, &stated)?);
+        Ok::<_, Failure>(verified)
     })
     .await?;
     verified.checks.extend(summary.quality_checks());
@@ -98,14 +109,38 @@ pub(crate) async fn check(
     Ok(verified)
 }
 
-/// Fails if the header of one film shows that it cannot be transcoded. Returns the form that its result will probably have.
-fn check_header(tools: &Tools, film: &Path, settings: &Settings) -> Result<Package, Failure> {
+/// Returns the result of `--copy-same-codec`, if that applies and the copy passes its checks.
+pub(crate) async fn copy_same_codec(copier: &Copier) -> anyhow::Result<Option<CheckedFilm>> {
+    if !copier.settings.copy_same_codec {
+        return Ok(None);
+    }
+    let copier = copier.clone();
+    blocking(move || {
+        copier
+            .same_codec()?
+            .map(|film| copier.smallest(film))
+            .transpose()
+    })
+    .await
+}
+
+/// Applies `--only-if-smaller` to an encoded result.
+pub(crate) async fn smallest(copier: &Copier, film: CheckedFilm) -> anyhow::Result<CheckedFilm> {
+    if !film.has_passed() {
+        return Ok(film);
+    }
+    let copier = copier.clone();
+    blocking(move || copier.smallest(film)).await
+}
+
+/// Fails if the header of one film shows that it cannot be transcoded. Returns its streams.
+fn check_header(tools: &Tools, film: &Path, settings: &Settings) -> Result<Streams, Failure> {
     let streams = Streams::read(tools, film, &settings.tracks)?;
     if !streams.missing_tracks.is_empty() {
         streams::check_choice(tools, film, &settings.tracks)?;
     }
-    recipe::check(&streams, settings)?;
-    Ok(losses::package(&streams, settings))
+    recipe::check_request(&streams, settings)?;
+    Ok(streams)
 }
 
 /// A film whose settings and destination were checked.
@@ -118,6 +153,7 @@ pub struct Order {
     /// The place of the result.
     pub destination: Destination,
     report: Option<PathBuf>,
+    pub(crate) forecast: Forecast,
 }
 
 impl Order {
@@ -160,13 +196,16 @@ impl Order {
         let report = task.report.as_deref();
         let report = report.map(|file| destination.check_report(&source, file));
         let (own, file, wanted) = (tools.clone(), source.clone(), request.final_settings());
-        let package = blocking(move || check_header(&own, &file, &wanted)).await?;
+        let streams = blocking(move || check_header(&own, &file, &wanted)).await?;
+        let package = losses::package(&streams, &request.final_settings());
+        let forecast = Forecast::new(&streams, &request.final_settings());
         let mut order = Self {
             tools: tools.clone(),
             source,
             request,
             destination,
             report: report.transpose()?,
+            forecast,
         };
         order.destination = order.destination_for(package).await?;
         Ok(order)
@@ -175,7 +214,9 @@ impl Order {
     /// Returns the place for the result if it has this form.
     async fn destination_for(&self, package: Package) -> anyhow::Result<Destination> {
         let requested = self.request.final_settings();
-        if requested.package.is_some() || requested.is_directory() || package == Package::Mp4 {
+        let has_extension =
+            self.destination.path().extension() == Some(package.extension().as_ref());
+        if requested.package.is_some() || requested.is_directory() || has_extension {
             return Ok(self.destination.clone());
         }
         let path = self.destination.path().with_extension(package.extension());
@@ -213,20 +254,59 @@ impl Order {
             survey,
         )
         .await?;
-        let mut destination = self.destination_for(package).await?;
-        if !verify::all_passed(&verified.checks) {
-            destination = destination.for_failure(&self.source, settings).await?;
+        let scratch = self.destination.staging()?;
+        let encoded = CheckedFilm {
+            dir: staging,
+            summary,
+            verified,
+        };
+        let result = smallest(&self.copier(scratch.path())?, encoded).await?;
+        self.publish(result, jobs).await
+    }
+
+    /// Delivers the film without a run, if `--copy-same-codec` applies to it.
+    pub(crate) async fn copy(&self) -> anyhow::Result<Option<Account>> {
+        let scratch = self.destination.staging()?;
+        match copy_same_codec(&self.copier(scratch.path())?).await? {
+            Some(result) => self.publish(result, Vec::new()).await.map(Some),
+            None => Ok(None),
         }
-        set_file_times(staging.path(), package, self.source.metadata()?.modified()?)?;
+    }
+
+    fn copier(&self, staging: &Path) -> anyhow::Result<Copier> {
+        let settings = self.request.final_settings();
+        let form = self.source.extension().and_then(Package::of_extension);
+        Ok(Copier {
+            tools: self.tools.clone(),
+            source: self.source.clone(),
+            staging: std::path::absolute(staging)?,
+            allows_file: form
+                .is_some_and(|form| settings.package.is_none_or(|named| named == form)),
+            settings,
+        })
+    }
+
+    async fn publish(&self, result: CheckedFilm, jobs: Vec<JobView>) -> anyhow::Result<Account> {
+        let package = result.summary.recipe.settings.package();
+        let mut destination = self.destination_for(package).await?;
+        if !result.has_passed() {
+            let settings = self.request.settings.with_package(package);
+            destination = destination.for_failure(&self.source, &settings).await?;
+        }
+        set_file_times(
+            result.dir.path(),
+            package,
+            self.source.metadata()?.modified()?,
+        )?;
         Ok(Account {
             source: self.source.clone(),
             source_bytes: self.source.metadata()?.len(),
-            film: destination.entry(settings.package()),
-            film_bytes: destination.publish(staging.path()).await?,
-            summary,
+            film: destination.entry(package),
+            film_bytes: destination.publish(result.dir.path()).await?,
+            summary: result.summary,
             jobs,
-            checks: verified.checks,
-            checks_s: [verified.source_s, verified.film_s],
+            checks: result.verified.checks,
+            checks_s: [result.verified.source_s, result.verified.film_s],
         })
     }
 
@@ -243,6 +323,26 @@ impl Order {
             let (tools, account) = (self.tools.clone(), account.clone());
             blocking(move || html::write(&tools, &account, &file)).await?;
         }
+        if summary.copy.is_none() {
+            self.show_encoding(teller, account, compare).await?;
+        }
+        for note in summary.notes() {
+            teller.fact(note);
+        }
+        teller.fact(format_args!("the film: {}", account.film.display()));
+        if let Some(file) = &self.report {
+            teller.fact(format_args!("the report: {}", file.display()));
+        }
+        Ok(())
+    }
+
+    async fn show_encoding(
+        &self,
+        teller: &Teller,
+        account: &Account,
+        compare: bool,
+    ) -> anyhow::Result<()> {
+        let summary = &account.summary;
         teller.line(format_args!("{}\n", report::jobs(&account.jobs)));
         teller.line(format_args!("{}\n", report::renditions(summary)));
         let excerpt = baseline::excerpt_s(summary).map(|it| format!(" (scaled from {it} s)"));
@@ -258,13 +358,6 @@ impl Order {
             }
         }
         teller.line(format_args!("{}\n", report::speed(account, &baselines)));
-        for note in summary.notes() {
-            teller.fact(note);
-        }
-        teller.fact(format_args!("the film: {}", account.film.display()));
-        if let Some(file) = &self.report {
-            teller.fact(format_args!("the report: {}", file.display()));
-        }
         Ok(())
     }
 }

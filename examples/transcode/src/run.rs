@@ -135,6 +135,19 @@ pub async fn transcode(
     }
     let order = options.order(tools).await?;
     teller.fact(order.source.display());
+    if order.forecast.is_copy {
+        teller.step("Copying");
+        teller.start_bar();
+        teller.set_bar(0, 0, "copying and checking");
+        let copied = order.copy().await;
+        teller.end_bar();
+        if let Some(account) = copied? {
+            teller.line(report::checks(&account.checks));
+            teller.step("Account");
+            order.conclude(&teller, &account, false).await?;
+            return Ok(account);
+        }
+    }
     let mut place = order.destination.path().as_os_str().to_owned();
     if options.again {
         place.push(format!("{:016x}", rand::random::<u64>()));

@@ -4,10 +4,12 @@ use super::earlier::{Former, Naming};
 use super::file::{Content, File, short_hash, shown};
 use super::output::{Place, Slot};
 use super::record::{self, Files, Record};
+use super::sameness::Sameness;
 use super::tally::{Facts, Row, State};
 use super::{Batch, renew, sameness};
 use crate::ffmpeg::streams::{self, Streams};
 use crate::film::cause::Cause;
+use crate::film::copy::{Copied, Forecast};
 use crate::film::segments::{MANIFEST, MASTER};
 use crate::film::settings::Package;
 use crate::film::{losses, recipe};
@@ -21,6 +23,9 @@ pub(super) const AT_ONCE: usize = 4;
 pub(super) const PREFIX: usize = 16;
 /// Estimates the work of a film whose header is unknown. This is about 1080p at 16 Mbit/s.
 const PIXEL_SECONDS_PER_BYTE: u64 = 1;
+/// The reasons for work that the decision itself looks at.
+const NEW: &str = "new";
+const TOO_LARGE: &str = "its result does not save a tenth";
 
 /// A film that needs work.
 pub(super) struct Task<'a> {
@@ -29,6 +34,10 @@ pub(super) struct Task<'a> {
     pub(super) source: &'a File,
     /// The usual place of its result, and perhaps one for Matroska.
     pub(super) places: Vec<Place>,
+    /// The place for a copy of its file. It can be one of those.
+    pub(super) file_copy: Option<Slot>,
+    /// Whether an earlier result has shown that encoding does not save enough for `--only-if-smaller`.
+    pub(super) is_too_large: bool,
     /// Identifies this encoding of the film. It is the same for a command that continues it.
     pub(super) key: String,
     pub(super) extent: Option<Extent>,
@@ -71,6 +80,20 @@ impl Task<'_> {
         &self.places[self.position(package)]
     }
 
+    /// Returns the place for a good result in this form, whose picture may be a copy.
+    pub(super) fn slot(&self, package: Package, copied: Option<Copied>) -> &Slot {
+        match (&self.file_copy, copied) {
+            (Some(slot), Some(Copied::File)) => slot,
+            _ => &self.place(package).good,
+        }
+    }
+
+    /// Returns the place for a copy of its file, unless that is a usual place too.
+    pub(super) fn further_slot(&self) -> Option<&Slot> {
+        let is_further = |slot: &&Slot| self.places.iter().all(|place| place.good != **slot);
+        self.file_copy.as_ref().filter(is_further)
+    }
+
     /// A directory is the place for each form.
     fn position(&self, package: Package) -> usize {
         let position = self
@@ -101,6 +124,8 @@ impl Batch<'_> {
             at,
             source,
             places: self.output.places(stem),
+            file_copy: self.output.file_copy(stem, &source.location()),
+            is_too_large: false,
             key: self.key_prefix(stem),
             extent: None,
             to_renew: None,
@@ -128,31 +153,40 @@ impl Batch<'_> {
             task.source.size()? > 0,
             Cause::Unreadable.refusal("it is empty")
         );
-        let mut good_slots: Vec<Slot> =
-            task.places.iter().map(|place| place.good.clone()).collect();
+        let mut moved = None;
         if let Some(former) = former
             && self.follow(task, former).await?
         {
             row.moved_from = Some(shown(&self.output.as_named(&former.slot)));
-            if self.options.dry_run {
-                good_slots[task.position(former.record.package())] = former.slot.clone();
-            }
+            moved = Some(former).filter(|_| self.options.dry_run);
         }
+        let usual_slots = task.places.iter().map(|place| &place.good);
+        let slots: Vec<Slot> = usual_slots.chain(task.further_slot()).cloned().collect();
         let mut results = Vec::new();
-        for (place, slot) in task.places.clone().iter().zip(&good_slots) {
-            let record = self.output.load(slot).await?;
-            match self.compare(task.source, slot, record.as_ref()).await {
+        for (at, slot) in slots.iter().enumerate() {
+            // A dry run has left the result where it was.
+            let is_target = |former: &&Former| {
+                task.slot(former.record.package(), former.record.copied()) == slot
+            };
+            let current = moved.filter(is_target).map_or(slot, |former| &former.slot);
+            let record = self.output.load(current).await?;
+            let is_file_copy = record.as_ref().and_then(Record::copied) == Some(Copied::File);
+            if at >= task.places.len() && !is_file_copy {
+                continue;
+            }
+            match self.compare(task.source, current, record.as_ref()).await {
                 Ok(State::Unchanged(facts)) => {
-                    self.name_result(row, place);
+                    self.name_result(row, slot);
                     row.missing_tracks = Some(facts.missing_tracks.clone());
-                    return self.finished(task, &place.good, facts).await;
+                    return self.finished(task, slot, facts).await;
                 }
                 state => results.push((record, state)),
             }
         }
         // The header does not show the overlapping cues for which an earlier command has chosen Matroska.
-        let was_chosen = |record: &Record| record.settings.package.is_none();
-        let had_matroska = results
+        let was_chosen =
+            |record: &Record| record.settings.package.is_none() && record.copied().is_none();
+        let had_matroska = results[..task.places.len()]
             .get(1)
             .is_some_and(|(record, _)| record.as_ref().is_some_and(was_chosen));
         let mut package = if had_matroska {
@@ -160,7 +194,7 @@ impl Batch<'_> {
         } else {
             self.settings.package()
         };
-        self.name_result(row, task.place(package));
+        self.name_result(row, &task.place(package).good);
         let failures = self.check_earlier_failures(task, row).await?;
         let generations = results.iter().flat_map(|(record, _)| record);
         let generation = generations.fold(0, |all, record| all ^ record.generation);
@@ -171,13 +205,23 @@ impl Batch<'_> {
             let (streams, extent) = self.read_header(path).await?;
             task.extent = extent;
             row.missing_tracks = Some(streams.missing_tracks.clone());
-            recipe::check(&streams, &self.settings)?;
+            recipe::check_request(&streams, &self.settings)?;
+            row.forecast = Forecast::new(&streams, &self.settings);
             if !had_matroska || streams.subtitles.is_empty() {
                 package = losses::package(&streams, &self.settings);
             }
         }
-        self.name_result(row, task.place(package));
-        results.swap_remove(task.position(package)).1
+        self.name_result(row, &task.place(package).good);
+        let states = results.into_iter().map(|(_, state)| state);
+        let state = choose_state(states.collect(), task.position(package))?;
+        task.is_too_large = matches!(state, State::Waiting(TOO_LARGE));
+        if task.is_too_large {
+            row.forecast = Forecast {
+                is_copy: true,
+                reasons: Vec::new(),
+            };
+        }
+        Ok(state)
     }
 
     /// Returns the state of a film that has a good result.
@@ -197,14 +241,14 @@ impl Batch<'_> {
         Ok(State::Unchanged(facts))
     }
 
-    pub(super) fn name_result(&self, row: &mut Row, place: &Place) {
-        row.result = shown(&self.output.as_named(&place.good));
-        row.result_name.clone_from(&place.good.name);
+    pub(super) fn name_result(&self, row: &mut Row, slot: &Slot) {
+        row.result = shown(&self.output.as_named(slot));
+        row.result_name.clone_from(&slot.name);
     }
 
     /// Moves the result that a renamed source had before, if it is unedited and its new name is free. Returns whether it moves.
     async fn follow(&self, task: &Task<'_>, former: &Former) -> anyhow::Result<bool> {
-        let target = &task.place(former.record.package()).good;
+        let target = task.slot(former.record.package(), former.record.copied());
         let mut record = former.record.clone();
         let own = record
             .own(&self.output.existing(&former.slot.name).await?)
@@ -250,7 +294,7 @@ impl Batch<'_> {
         let existing = self.output.existing(&slot.name).await?;
         let Some(mut record) = stored.cloned() else {
             record::check_replaceable(None, &Files::new(), &existing, is_usual)?;
-            return Ok(State::Waiting("new"));
+            return Ok(State::Waiting(NEW));
         };
         let own = record.own(&existing).await?;
         record::check_replaceable(stored, &own, &existing, |it| record.files.contains_key(it))?;
@@ -299,9 +343,11 @@ impl Batch<'_> {
         let is_remote = matches!(source, File::Object(..)) && !self.options.dry_run;
         let scratch = is_remote.then(|| self.output.scratch()).transpose()?;
         let scratch = scratch.as_ref().map(tempfile::TempDir::path);
-        let holds = sameness::holds(self.tools, record, source, &self.settings, scratch).await?;
-        Ok(match &record.outcome {
-            Ok(facts) if holds => State::Unchanged(facts.clone()),
+        let sameness =
+            sameness::compare(self.tools, record, source, &self.settings, scratch).await?;
+        Ok(match (&record.outcome, sameness) {
+            (Ok(facts), Sameness::Same) => State::Unchanged(facts.clone()),
+            (_, Sameness::TooLarge) => State::Waiting(TOO_LARGE),
             _ => State::Waiting("the options have changed"),
         })
     }
@@ -321,6 +367,18 @@ impl Batch<'_> {
             length_s.map(|length_s| Extent { length_s, pixels }),
         ))
     }
+}
+
+/// Returns the state at the position of the next result. A film is not new if it has an earlier result at another one.
+fn choose_state(mut states: Vec<anyhow::Result<State>>, position: usize) -> anyhow::Result<State> {
+    let state = states.swap_remove(position)?;
+    let mut others = states.into_iter().flatten();
+    Ok(match state {
+        State::Waiting(NEW) => others
+            .find(|other| !matches!(other, State::Waiting(NEW)))
+            .unwrap_or(state),
+        state => state,
+    })
 }
 
 /// Whether a result will probably have a file with this name. The delivery checks all names.

@@ -30,22 +30,27 @@ impl Batch<'_> {
     pub(super) async fn name_all(&self, found: &Found) -> anyhow::Result<Vec<Naming>> {
         let records = self.output.records().await?;
         let stems = self.stems(found, &records).await;
-        let slots = |stem: &PathBuf| self.output.places(stem).into_iter().map(|place| place.good);
-        let used: BTreeSet<String> = stems
+        let slots = |(source, stem): (&Source, &Result<PathBuf, String>)| match stem {
+            Ok(stem) => self.output.good_slots(stem, &source.name),
+            Err(_) => Vec::new(),
+        };
+        let slots: Vec<Vec<Slot>> = found.sources.iter().zip(&stems).map(slots).collect();
+        let used: BTreeSet<String> = slots
             .iter()
             .flatten()
-            .flat_map(slots)
-            .map(|slot| slot.record)
+            .map(|slot| slot.record.clone())
             .collect();
-        let is_new = |stem: &PathBuf| slots(stem).all(|slot| !records.contains(&slot.record));
+        let is_new = |slots: &Vec<Slot>| {
+            !slots.is_empty() && slots.iter().all(|slot| !records.contains(&slot.record))
+        };
         let mut orphans = Vec::new();
-        if stems.iter().flatten().any(is_new) {
+        if slots.iter().any(is_new) {
             orphans = self.orphans(found, records.difference(&used)).await;
         }
         let mut namings = Vec::new();
-        for (source, stem) in found.sources.iter().zip(stems) {
+        for ((source, stem), slots) in found.sources.iter().zip(stems).zip(&slots) {
             let mut former = None;
-            if stem.as_ref().is_ok_and(is_new) {
+            if is_new(slots) {
                 former = take_match(&mut orphans, &source.file).await;
             }
             namings.push(Naming { stem, former });
@@ -91,14 +96,14 @@ impl Batch<'_> {
             |record: &Record| Path::new(&record.source).ends_with(&*film.name.to_string_lossy());
         if short != film.name
             && self
-                .records_of(&film.name, records)
+                .records_of(&film.name, film, records)
                 .await
                 .iter()
                 .any(has_same_name)
         {
             return Claim::Long;
         }
-        let mut of_short = self.records_of(&short, records).await;
+        let mut of_short = self.records_of(&short, film, records).await;
         let location = film.file.location();
         if of_short
             .iter()
@@ -119,11 +124,16 @@ impl Batch<'_> {
     }
 
     /// Returns the records of the results with this stem. The examination of the film reports one that cannot be read.
-    async fn records_of(&self, stem: &Path, records: &BTreeSet<String>) -> Vec<Record> {
+    async fn records_of(
+        &self,
+        stem: &Path,
+        film: &Source,
+        records: &BTreeSet<String>,
+    ) -> Vec<Record> {
         let mut found = Vec::new();
-        for place in self.output.places(stem) {
-            if records.contains(&place.good.record) {
-                found.extend(self.output.load(&place.good).await.unwrap_or_default());
+        for slot in self.output.good_slots(stem, &film.name) {
+            if records.contains(&slot.record) {
+                found.extend(self.output.load(&slot).await.unwrap_or_default());
             }
         }
         found
@@ -137,9 +147,10 @@ impl Batch<'_> {
             let stems = former_names
                 .into_iter()
                 .flat_map(|name| [names::short_stem(name), name.to_owned()]);
-            let mut places = stems.flat_map(|stem| self.output.places(&stem));
-            let slot = places.find(|place| place.good.record == *name)?.good;
-            drop(places);
+            let mut slots =
+                stems.flat_map(|stem| self.output.good_slots(&stem, Path::new(&record.source)));
+            let slot = slots.find(|slot| slot.record == *name)?;
+            drop(slots);
             Some(Former { slot, record })
         };
         let orphans = stream::iter(unused).map(orphan).buffered(decide::AT_ONCE);

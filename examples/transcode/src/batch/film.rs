@@ -3,24 +3,28 @@
 use super::decide::Task;
 use super::engine::Engine;
 use super::file::{Content, File, shown};
-use super::output::Place;
+use super::output::Slot;
 use super::record::Record;
 use super::tally::{Facts, State};
 use super::{Batch, is_refusal, local, refusal};
 use crate::destination::check_directory;
 use crate::film::cause::Cause;
+use crate::film::copy::Copied;
+use crate::film::copy::film::{CheckedFilm, Copier};
 use crate::film::plan::CHUNK_SECONDS;
-use crate::film::summary::Summary;
-use crate::film::verify::{self, Check};
+use crate::film::verify::{self, Check, Verified};
 use crate::item::Request;
-use crate::job::history;
 use crate::job::start::Film;
+use crate::job::{blocking, history};
 use crate::order;
 use anyhow::Context as _;
 use quorate_work_queue::{BlobError, State as JobState};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
+
+const CHANGED: &str =
+    "the film has changed while it was transcoded; repeat the command once nothing writes to it";
 
 impl Batch<'_> {
     /// Shows the outcome of the film on the screen. Fails only if the other films cannot continue either.
@@ -66,6 +70,16 @@ impl Batch<'_> {
             check_directory(&source, &dir)?;
         }
         let tools = self.tools.clone().with_scratch(download.path());
+        let copier = Copier {
+            tools: tools.clone(),
+            source: source.clone(),
+            settings: self.settings.clone(),
+            staging: download.path().to_owned(),
+            allows_file: self.allows_file_copy(task).await?,
+        };
+        if let Some(facts) = self.copy(task, &copier, version.clone()).await? {
+            return Ok(facts);
+        }
         let request = self.request(task, &source).await;
         let (film, copy) = engine.start(&task.key, &source, &request).await?;
         self.turns.queued(task.at, upload);
@@ -94,43 +108,39 @@ impl Batch<'_> {
                 .fetch(engine.blobs(), staging.path())
                 .await
                 .map_err(|it| unfetched(it, staging.path()))?;
-            let checks = match self.options.skips_checks {
-                true => Vec::new(),
-                false => {
-                    order::check(
-                        &tools,
-                        &source,
-                        staging.path(),
-                        &summary,
-                        &self.settings,
-                        survey,
-                    )
-                    .await?
-                    .checks
+            let verified = if self.options.skips_checks {
+                Verified {
+                    checks: Vec::new(),
+                    source_s: 0.0,
+                    film_s: 0.0,
                 }
+            } else {
+                order::check(
+                    &tools,
+                    &source,
+                    staging.path(),
+                    &summary,
+                    &self.settings,
+                    survey,
+                )
+                .await?
             };
-            anyhow::Ok((summary, checks))
+            let encoded = CheckedFilm {
+                dir: staging,
+                summary,
+                verified,
+            };
+            order::smallest(&copier, encoded).await
         };
         let checked = checked.await;
-        if !task.source.has(&mut content).await? {
-            return Err(refusal(
-                "the film has changed while it was transcoded; repeat the command once nothing writes to it",
-            ));
-        }
+        check_unchanged(task.source, &mut content).await?;
         self.screen.step(task.at, "delivering");
         let (reason, result) = match checked {
-            Ok((summary, checks)) if verify::all_passed(&checks) => {
-                return self
-                    .deliver(task, content, (&summary, &checks), staging.path())
-                    .await;
-            }
-            Ok((summary, checks)) => {
-                let place = task.place(summary.recipe.settings.package());
-                (
-                    Cause::FailedCheck.reason(failed_checks(&checks)),
-                    Some((place, staging.path())),
-                )
-            }
+            Ok(result) if result.has_passed() => return self.deliver(task, content, &result).await,
+            Ok(result) => (
+                Cause::FailedCheck.reason(failed_checks(&result.verified.checks)),
+                Some(result),
+            ),
             Err(error) if is_refusal(&error) => {
                 // The error names the run and its jobs, which are about to be removed.
                 let dead = film.jobs(Some(JobState::Dead)).await.unwrap_or_default();
@@ -143,6 +153,53 @@ impl Batch<'_> {
             Err(error) => return Err(error),
         };
         Err(refusal(self.remember(task, content, reason, result).await?))
+    }
+
+    /// Delivers a film that needs no encoding of its picture. `version` is that of the source before it was read.
+    async fn copy(
+        &self,
+        task: &Task<'_>,
+        copier: &Copier,
+        version: Option<String>,
+    ) -> anyhow::Result<Option<Facts>> {
+        let mut result = order::copy_same_codec(copier).await?;
+        if result.is_none() && task.is_too_large {
+            let copier = copier.clone();
+            result = blocking(move || copier.unencoded()).await?;
+        }
+        let Some(result) = result else {
+            return Ok(None);
+        };
+        let content = File::Local(copier.source.clone()).content().await?;
+        // The hash is taken after the copy, so only the version shows a change in between.
+        if version.is_some() && version != task.source.version() {
+            return Err(refusal(CHANGED));
+        }
+        self.screen.step(task.at, "delivering");
+        let facts = self
+            .deliver(task, Content { version, ..content }, &result)
+            .await?;
+        Ok(Some(facts))
+    }
+
+    /// Whether a copy of the file would replace nothing but an earlier result of this film. Its place can be that of the source.
+    async fn allows_file_copy(&self, task: &Task<'_>) -> anyhow::Result<bool> {
+        let Some(slot) = task
+            .file_copy
+            .as_ref()
+            .filter(|_| self.settings.only_if_smaller)
+        else {
+            return Ok(false);
+        };
+        let existing = self.output.existing(&slot.name).await?;
+        Ok(match self.output.load(slot).await? {
+            _ if existing.is_empty() => true,
+            Some(mut record) => {
+                let is_of_film = record.source == task.source.location().to_string_lossy();
+                is_of_film && !record.own(&existing).await?.is_empty()
+            }
+            None => false,
+        })
     }
 
     /// Each chunk costs a start of ffmpeg and a key frame, so on one host, a short film has only one for each core.
@@ -172,12 +229,14 @@ impl Batch<'_> {
         &self,
         task: &Task<'_>,
         content: Content,
-        (summary, checks): (&Summary, &[Check]),
-        dir: &Path,
+        result: &CheckedFilm,
     ) -> anyhow::Result<Facts> {
-        let facts = Facts::new(summary, checks, size_of(dir)?);
+        let summary = &result.summary;
+        let checks = &result.verified.checks;
+        let dir = result.dir.path();
+        let facts = Facts::new(summary, checks, result.bytes()?);
         let package = summary.recipe.settings.package();
-        let place = task.place(package);
+        let slot = task.slot(package, facts.copied);
         let mut settings = self.settings.clone();
         settings.accept_damage = verify::accepts_damage(checks);
         let sha256 = content.sha256.clone();
@@ -185,9 +244,9 @@ impl Batch<'_> {
         record.package = Some(package);
         order::set_file_times(dir, package, task.source.modified()?)?;
         self.screen
-            .update(task.at, |row| self.name_result(row, place));
-        self.output.deliver(&place.good, record, dir).await?;
-        if let Err(error) = self.remove_outdated(task, place, &sha256).await {
+            .update(task.at, |row| self.name_result(row, slot));
+        self.output.deliver(slot, record, dir).await?;
+        if let Err(error) = self.remove_outdated(task, slot, &sha256).await {
             self.screen
                 .line(format_args!("An earlier result stays: {error:#}"));
         }
@@ -199,23 +258,29 @@ impl Batch<'_> {
     async fn remove_outdated(
         &self,
         task: &Task<'_>,
-        current: &Place,
+        current: &Slot,
         sha256: &str,
     ) -> anyhow::Result<()> {
-        let is_replaced =
-            |record: Record| record.settings.package.is_none() && record.content.sha256 == sha256;
         for place in &task.places {
             self.output.remove(&place.failed).await?;
-            if place.package != current.package
-                && self
-                    .output
-                    .load(&place.good)
-                    .await?
-                    .is_some_and(is_replaced)
-            {
-                self.output.remove(&place.good).await?;
-                let [old, new] =
-                    [place, current].map(|place| shown(&self.output.as_named(&place.good)));
+        }
+        let usual_slots = task.places.iter().map(|place| &place.good);
+        for slot in usual_slots
+            .chain(task.further_slot())
+            .filter(|slot| *slot != current)
+        {
+            let Some(record) = self.output.load(slot).await? else {
+                continue;
+            };
+            let is_replaced = if Some(slot) == task.further_slot() {
+                record.copied() == Some(Copied::File)
+            } else {
+                record.settings.package.is_none()
+                    || record.settings.package == self.settings.package
+            };
+            if is_replaced && record.content.sha256 == sha256 {
+                self.output.remove(slot).await?;
+                let [old, new] = [slot, current].map(|slot| shown(&self.output.as_named(slot)));
                 self.screen.line(format_args!("{new} replaces {old}"));
             }
         }
@@ -229,7 +294,7 @@ impl Batch<'_> {
         task: &Task<'_>,
         content: Content,
         mut reason: String,
-        result: Option<(&Place, &Path)>,
+        result: Option<CheckedFilm>,
     ) -> anyhow::Result<String> {
         let record = Record::new(
             task.source,
@@ -237,10 +302,11 @@ impl Batch<'_> {
             self.settings.clone(),
             Err(reason.clone()),
         );
-        if let Some((place, dir)) = result {
+        if let Some(result) = result {
+            let place = task.place(result.summary.recipe.settings.package());
             match self
                 .output
-                .deliver(&place.failed, record.clone(), dir)
+                .deliver(&place.failed, record.clone(), result.dir.path())
                 .await
             {
                 Ok(()) => {
@@ -262,11 +328,12 @@ impl Batch<'_> {
     }
 }
 
-/// Returns the size of the files in a directory.
-pub(super) fn size_of(dir: &Path) -> anyhow::Result<u64> {
-    dir.read_dir()?
-        .map(|entry| Ok(entry?.metadata()?.len()))
-        .sum()
+async fn check_unchanged(source: &File, content: &mut Content) -> anyhow::Result<()> {
+    if source.has(content).await? {
+        Ok(())
+    } else {
+        Err(refusal(CHANGED))
+    }
 }
 
 /// Replaces the advice of `--again`, which would repeat all films. Only a new run helps against a lost file.

@@ -4,8 +4,8 @@
 //! record. After a crash at any point, the next command therefore recognizes each file that was written.
 
 use super::file::{self, File, short_hash, shown};
-use super::local;
 use super::record::{self, Files, Record};
+use super::{local, scan};
 use crate::destination::{failure_path, in_rounds, media_type};
 use crate::film::settings::{Package, Settings};
 use crate::job::blocking;
@@ -37,12 +37,24 @@ pub(super) struct Output {
 }
 
 /// The place of one result.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     /// Its path below the output.
     pub(super) name: PathBuf,
     /// That of its record.
     pub(super) record: String,
+}
+
+impl Slot {
+    fn new(name: PathBuf) -> Self {
+        let record = record_name(&name, "");
+        Self { name, record }
+    }
+}
+
+fn record_name(result: &Path, suffix: &str) -> String {
+    let hash = short_hash(result.as_os_str().as_encoded_bytes());
+    format!("{RECORDS}/{hash}{suffix}.json")
 }
 
 /// The places of a film's result in one form.
@@ -121,15 +133,13 @@ impl Output {
         let place = |package| {
             let settings = self.settings.with_package(package);
             let name = default_output(stem, &settings);
-            let hash = short_hash(name.as_os_str().as_encoded_bytes());
-            let slot = |name, suffix| Slot {
-                name,
-                record: format!("{RECORDS}/{hash}{suffix}.json"),
-            };
             Place {
                 package,
-                failed: slot(failure_path(&name, &settings), ".failed"),
-                good: slot(name, ""),
+                failed: Slot {
+                    name: failure_path(&name, &settings),
+                    record: record_name(&name, ".failed"),
+                },
+                good: Slot::new(name),
             }
         };
         let has_choice = self.settings.package.is_none() && !self.settings.is_directory();
@@ -138,6 +148,32 @@ impl Output {
             .chain(has_choice.then_some(Package::Mkv))
             .map(place)
             .collect()
+    }
+
+    /// Returns the place for a copy of the file `source`, which keeps its extension. It can be one of the [`Self::places`].
+    pub(super) fn file_copy(&self, stem: &Path, source: &Path) -> Option<Slot> {
+        let mut name = stem.as_os_str().to_owned();
+        if scan::extension(source).is_some() {
+            let extension = source.extension()?;
+            name.push(".");
+            name.push(
+                Package::of_extension(extension)
+                    .map_or(extension, |form| form.extension().as_ref()),
+            );
+        }
+        (!self.settings.is_directory()).then(|| Slot::new(name.into()))
+    }
+
+    /// Returns each place at which the film `source` can have a good result with this stem.
+    pub(super) fn good_slots(&self, stem: &Path, source: &Path) -> Vec<Slot> {
+        let mut slots: Vec<Slot> = self
+            .places(stem)
+            .into_iter()
+            .map(|place| place.good)
+            .collect();
+        let copy = self.file_copy(stem, source);
+        slots.extend(copy.filter(|copy| !slots.contains(copy)));
+        slots
     }
 
     /// Returns the names of the records of all good results.

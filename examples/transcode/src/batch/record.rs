@@ -3,6 +3,7 @@
 use super::file::{Content, File, shown};
 use super::tally::Facts;
 use crate::film::cause::Cause;
+use crate::film::copy::Copied;
 use crate::film::property::Property;
 use crate::film::settings::{Package, Settings};
 use serde::{Deserialize, Serialize};
@@ -90,6 +91,11 @@ impl Record {
 
     pub(super) fn package(&self) -> Package {
         self.package.unwrap_or(self.settings.package())
+    }
+
+    /// Returns why the picture of a good result is a copy.
+    pub(super) fn copied(&self) -> Option<Copied> {
+        self.outcome.as_ref().ok()?.copied
     }
 
     /// Returns the reason of a failure that these settings would repeat. A further permission may end it.

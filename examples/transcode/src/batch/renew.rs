@@ -8,6 +8,7 @@ use super::record::{Files, Record};
 use super::tally::Facts;
 use crate::ffmpeg::Tools;
 use crate::ffmpeg::streams::Streams;
+use crate::film::copy::film::size_of;
 use crate::film::mp4::GalleryTags;
 use crate::film::property::Property;
 use crate::film::settings::Package;
@@ -110,7 +111,7 @@ impl Batch<'_> {
         );
         order::set_file_times(staging.path(), Package::Mp4, task.source.modified()?)?;
         let mut facts = record.outcome.clone().map_err(anyhow::Error::msg)?;
-        facts.bytes = super::film::size_of(staging.path())?;
+        facts.bytes = size_of(staging.path())?;
         facts.lacks_tags = false;
         record.outcome = Ok(facts.clone());
         record.files.clear();

@@ -5,10 +5,12 @@ use super::file::{self, File, short_hash, shown};
 use super::local::{self, Local};
 use super::output::Output;
 use super::record::{self, Files, Record};
+use super::sameness::Sameness;
 use super::tally::Facts;
 use super::{Options, is_refusal, renew, sameness};
 use crate::demo::Verdict;
 use crate::ffmpeg::Tools;
+use crate::film::copy::Forecast;
 use crate::film::settings::{Package, Settings};
 use crate::film::verify;
 use crate::job::start::find_film;
@@ -34,6 +36,7 @@ pub(super) async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verd
         .map(File::Local);
     let settings = one.task.settings_for(&result);
     let mut expected = result.clone();
+    let mut forecast = Forecast::default();
     if let Some(source) = &source {
         let may_skip = options.local && !one.again && one.task.report.is_none();
         if may_skip
@@ -53,19 +56,13 @@ pub(super) async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verd
         }
         // The check of a bucket writes to it.
         if file::bucket_url(&result).is_none() {
-            one.order(tools)
-                .await?
-                .destination
-                .path()
-                .clone_into(&mut expected);
+            let order = one.order(tools).await?;
+            order.destination.path().clone_into(&mut expected);
+            forecast = order.forecast;
         }
     }
     if options.dry_run {
-        say::line(format_args!(
-            "transcode  {} → {}",
-            shown(film),
-            shown(&expected)
-        ));
+        say::line(forecast.line(&shown(film), &shown(&expected), None));
         return Ok(Verdict::Passed);
     }
     let content = match &source {
@@ -170,7 +167,7 @@ async fn finished(
     let is_finished = !own.is_empty()
         && record.is_whole(&own)
         && source.has(&mut record.content).await?
-        && sameness::holds(tools, &mut record, source, &settings, None).await?;
+        && sameness::compare(tools, &mut record, source, &settings, None).await? == Sameness::Same;
     if !is_finished {
         return Ok(None);
     }

@@ -3,6 +3,7 @@
 use super::file::shown;
 use super::summary;
 use crate::film::cause::Cause;
+use crate::film::copy::{Copied, Forecast};
 use crate::film::property::Property;
 use crate::film::summary::Summary;
 use crate::film::verify::{self, Check};
@@ -34,6 +35,9 @@ pub(crate) struct Facts {
     /// Whether it is a result of version 0.1.2 without the tags that galleries read in its source.
     #[serde(default)]
     pub(crate) lacks_tags: bool,
+    /// Set if its picture is a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) copied: Option<Copied>,
 }
 
 impl Facts {
@@ -55,6 +59,7 @@ impl Facts {
             left_out: summary.left_out(),
             missing_tracks: summary.plan.streams.missing_tracks.clone(),
             lacks_tags: false,
+            copied: summary.copied(),
         }
     }
 }
@@ -97,6 +102,8 @@ pub(crate) struct Row {
     pub(super) moved_from: Option<String>,
     /// The place of a result that has failed a check.
     pub(crate) failed_result: Option<PathBuf>,
+    /// What becomes of its picture, if it is waiting and its header was read.
+    pub(super) forecast: Forecast,
     pub(crate) state: State,
 }
 
@@ -112,6 +119,7 @@ impl Row {
             missing_tracks: None,
             moved_from: None,
             failed_result: None,
+            forecast: Forecast::default(),
             state: State::Waiting("new"),
         }
     }
@@ -171,10 +179,16 @@ impl Row {
     pub(super) fn forecast(&self) -> String {
         let (source, result) = (&self.source, &self.result);
         match (&self.state, &self.moved_from) {
-            (State::Waiting(reason), _) => format!("transcode  {source} → {result} ({reason})"),
+            (State::Waiting(reason), _) => self.forecast.line(source, result, Some(reason)),
             (State::Failed(reason), _) => format!("fails      {source}: {}", on_one_line(reason)),
             (_, Some(former)) => format!("move       {former} → {result}"),
-            _ => format!("unchanged  {source}"),
+            _ => match self.facts().and_then(|facts| facts.copied) {
+                Some(Copied::SameCodec) => format!("unchanged  {source} (copied for its codec)"),
+                Some(_) => {
+                    format!("unchanged  {source} (copied, because encoding does not save a tenth)")
+                }
+                None => format!("unchanged  {source}"),
+            },
         }
     }
 }
@@ -240,6 +254,12 @@ impl Tally {
                 text += &format!(", {number} {what}");
             }
         }
+        let is_new_copy =
+            |row: &&Row| matches!(&row.state, State::Done(facts) if facts.copied.is_some());
+        let copies = self.rows.iter().filter(is_new_copy).count();
+        if copies > 0 {
+            text += &format!(", {copies} of the transcoded only copied");
+        }
         text + &self.left_alone()
     }
 
@@ -251,8 +271,13 @@ impl Tally {
             failed,
             ..
         } = Totals::of(&self.rows);
+        let is_copy = |row: &&Row| matches!(row.state, State::Waiting(_)) && row.forecast.is_copy;
+        let copies = self.rows.iter().filter(is_copy).count();
+        let to_copy = (copies > 0).then(|| format!(", {copies} to copy"));
         format!(
-            "\n{waiting} to transcode, {unchanged} unchanged, {failed} would fail{}",
+            "\n{} to transcode{}, {unchanged} unchanged, {failed} would fail{}",
+            waiting - copies,
+            to_copy.unwrap_or_default(),
             self.left_alone()
         )
     }

@@ -7,7 +7,6 @@ use crate::ffmpeg::{Failure, Tools};
 use crate::film::recipe::Recipe;
 use crate::film::settings::Settings;
 use crate::film::summary::Summary;
-use crate::film::verdict::Verdicts;
 use crate::film::{plan_film, test_film};
 use crate::job::{baseline, blocking};
 use crate::say::{self, Teller};
@@ -149,12 +148,7 @@ async fn measure(tools: &Tools, options: &bench::Options) -> anyhow::Result<Verd
 /// Returns a film with the parameters of its encoder. This also reads it into the cache of the system.
 fn plan(tools: &Tools, film: PathBuf, settings: &Settings) -> Result<(PathBuf, Summary), Failure> {
     let plan = plan_film(tools, &film, settings)?;
-    let summary = Summary {
-        recipe: Recipe::new(&plan, settings)?,
-        plan,
-        encoded: Vec::new(),
-        join: None,
-        verdicts: Verdicts::default(),
-    };
+    let recipe = Recipe::new(&plan, settings)?;
+    let summary = Summary::new(plan, recipe);
     Ok((film, summary))
 }

@@ -5,6 +5,7 @@ pub(crate) mod packets;
 pub mod probe;
 pub mod streams;
 pub mod tether;
+pub(crate) mod timed_packets;
 pub mod tool;
 
 pub use tool::{Failure, Tools};

@@ -92,6 +92,10 @@ pub struct Streams {
     #[doc(hidden)]
     #[serde(default)]
     pub changes_header: bool,
+    /// The pixel format of the picture, as ffprobe names it.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub pixel_format: String,
 }
 
 impl Streams {
@@ -477,7 +481,10 @@ impl Report {
             has_other_audio: false,
             has_other_subtitles: false,
             changes_header: false,
+            pixel_format: video.pix_fmt.clone().unwrap_or_default(),
         };
+        let appearance = &mut streams.video.appearance;
+        appearance.is_tone_mapped = chosen.sdr && appearance.is_hdr();
         self.add_chosen_tracks(chosen, &mut streams);
         Ok(streams)
     }

@@ -6,6 +6,8 @@
 
 use super::ladder::Rendition;
 use super::ratio::Ratio;
+use super::settings::is_default;
+use super::tone_map::{self, BT709};
 use serde::{Deserialize, Serialize};
 
 /// The color matrix for sources in RGB.
@@ -51,6 +53,10 @@ pub struct Appearance {
     /// Whether the aspect ratio changes within the film. The header does not show it.
     #[serde(default)]
     pub changes_aspect: bool,
+    /// Whether the pictures are HDR, and are displayed in BT.709 because of `--sdr`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_tone_mapped: bool,
 }
 
 /// The visible part of a picture, in pixels.
@@ -215,10 +221,19 @@ impl Appearance {
 
     /// Returns the matrix that a result states.
     pub(crate) fn result_matrix(&self) -> Option<&str> {
-        if self.rgb {
+        if self.rgb || self.is_tone_mapped {
             Some(MATRIX_FROM_RGB)
         } else {
             self.matrix.as_deref()
+        }
+    }
+
+    /// Returns the transfer function and the primaries that a result states.
+    pub(crate) fn result_colors(&self) -> (Option<&str>, Option<&str>) {
+        if self.is_tone_mapped {
+            (Some(BT709), Some(BT709))
+        } else {
+            (self.transfer.as_deref(), self.primaries.as_deref())
         }
     }
 
@@ -228,7 +243,9 @@ impl Appearance {
             crop: None,
             is_orientation_unreported: false,
             // The result must state its own matrix.
-            matrix: self.matrix.clone().filter(|_| self.has_unscalable_matrix()),
+            matrix: (self.matrix.clone())
+                .filter(|_| self.has_unscalable_matrix() && !self.is_tone_mapped),
+            is_tone_mapped: false,
             ..self.clone()
         }
     }
@@ -244,16 +261,21 @@ impl Appearance {
         filters.extend(self.orientation.filters());
         // The fast conversions of ffmpeg, which bitexact excludes, blur the colors of small films in 4:1:0.
         let mut scale = format!("scale={width}:{height}:flags=bicubic+bitexact:out_range=tv");
-        if self.rgb {
+        let interlacing = if kept.is_some() { ":interl=1" } else { "" };
+        if self.is_tone_mapped {
+            let to_size = format!(
+                "scale={width}:{height}:flags=bicubic+accurate_rnd+full_chroma_int{interlacing}"
+            );
+            filters.push(tone_map::filters(self, &to_size));
+            scale.push_str(&format!(":out_color_matrix={MATRIX_FROM_RGB}"));
+        } else if self.rgb {
             // ffmpeg ignores the matrix if it converts a palette.
             filters.push(format!("format=gbrp{}", if deep { "16" } else { "" }));
             scale.push_str(&format!(":out_color_matrix={MATRIX_FROM_RGB}"));
         } else if let Some(range) = &self.range {
             scale.push_str(&format!(":in_range={range}"));
         }
-        if kept.is_some() {
-            scale.push_str(":interl=1");
-        }
+        scale.push_str(interlacing);
         let bits = if deep { "10" } else { "" };
         filters.extend([scale, format!("format=yuv420p{bits}")]);
         // Without a shape, `scale` would make up for the rounding of the size.
@@ -261,11 +283,12 @@ impl Appearance {
             filters.push(format!("setsar={shape}:max=65535"));
         }
         let unknown = "unknown";
+        let (transfer, primaries) = self.result_colors();
         filters.push(format!(
             "setparams=range=tv:colorspace={}:color_trc={}:color_primaries={}:field_mode={}",
             self.result_matrix().unwrap_or(unknown),
-            self.transfer.as_deref().unwrap_or(unknown),
-            self.primaries.as_deref().unwrap_or(unknown),
+            transfer.unwrap_or(unknown),
+            primaries.unwrap_or(unknown),
             kept.map_or("prog", FieldOrder::name),
         ));
         filters

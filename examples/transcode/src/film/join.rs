@@ -1,13 +1,14 @@
 //! Joins the encoded chunks and the other tracks without encoding them again, and packages the result.
 
 use super::codec::Codec;
+use super::copy::sound::ALL_CODECS;
 use super::extras::{self, ATTACHMENTS, GALLERY_TAGS, MATROSKA_TIME, SUBTITLES};
 use super::manifests::{self, Media, Presentation};
 use super::mp4::{self, GalleryTags, Header};
 use super::plan::Plan;
 use super::recipe::Recipe;
 use super::segments;
-use super::settings::Package;
+use super::settings::{AudioCodec, Package};
 use super::tags::{self, Tags};
 use super::tracks::Track;
 use crate::ffmpeg::streams::{self, Streams};
@@ -53,9 +54,33 @@ pub fn join(
             plan.streams.audio.len()
         )));
     }
+    join_parts(tools, None, plan, recipe, parts, dir)
+}
+
+/// Writes one file like [`join`], with the picture of `source` instead of chunks.
+pub(super) fn with_copied_picture(
+    tools: &Tools,
+    source: &Path,
+    plan: &Plan,
+    recipe: &Recipe,
+    parts: &Parts,
+    dir: &Path,
+) -> Result<(), Failure> {
+    join_parts(tools, Some(source), plan, recipe, parts, dir)
+}
+
+fn join_parts(
+    tools: &Tools,
+    source: Option<&Path>,
+    plan: &Plan,
+    recipe: &Recipe,
+    parts: &Parts,
+    dir: &Path,
+) -> Result<(), Failure> {
     let scratch = tool::scratch()?;
     let joiner = Joiner {
         tools,
+        source,
         plan,
         recipe,
         scratch: scratch.path(),
@@ -75,6 +100,8 @@ pub fn join(
 
 struct Joiner<'a> {
     tools: &'a Tools,
+    /// The absolute path of the source, if its picture is copied.
+    source: Option<&'a Path>,
     plan: &'a Plan,
     recipe: &'a Recipe,
     /// The directory in which ffmpeg runs.
@@ -108,8 +135,11 @@ impl Joiner<'_> {
             Package::Mkv => {}
             _ => inputs.extend(covers.iter().map(|(name, _)| (name.clone(), "v"))),
         }
-        for (rendition, chunks) in self.recipe.renditions.iter().zip(&parts.renditions) {
-            let mut command = self.concatenate(&rendition.name(), chunks)?;
+        for (at, rendition) in self.recipe.renditions.iter().enumerate() {
+            let mut command = match self.source {
+                Some(source) => self.shift(source),
+                None => self.concatenate(&rendition.name(), &parts.renditions[at])?,
+            };
             command.args(["-f", "ffmetadata", "-i", METADATA]);
             for (name, _) in &inputs {
                 command.args(["-i", name]);
@@ -267,11 +297,28 @@ impl Joiner<'_> {
         Ok(command)
     }
 
+    /// Returns a command whose first input is the source, with its first frame at time 0.
+    fn shift(&self, source: &Path) -> Command {
+        let offset_s = -(self.plan.origin_us as f64) / 1e6;
+        let mut command = self.ffmpeg();
+        command.args(["-itsoffset", &format!("{offset_s:.6}"), "-i"]);
+        command.arg(source);
+        command
+    }
+
     fn copy_picture(&self, command: &mut Command) {
         command.args(["-map", "0:V:0", "-c", "copy"]);
-        command.args(["-bsf:v:0", &last_duration(self.plan)]);
         let settings = &self.recipe.settings;
-        if settings.codec == Codec::Hevc && settings.package() != Package::Mkv {
+        if self.source.is_some() || settings.audio_codec == AudioCodec::Copy {
+            command.args(ALL_CODECS).arg("-copyinkf:a");
+        }
+        let is_hevc = if self.source.is_some() {
+            self.plan.streams.codec == "hevc"
+        } else {
+            command.args(["-bsf:v:0", &last_duration(self.plan)]);
+            settings.codec == Codec::Hevc
+        };
+        if is_hevc && settings.package() != Package::Mkv {
             // Devices of Apple do not play the default, hev1.
             command.args(["-tag:v:0", "hvc1"]);
         }
@@ -281,6 +328,10 @@ impl Joiner<'_> {
     fn finish(&self, mut command: Command, output: &Path) -> Result<(), Failure> {
         command.arg(output);
         tool::run(command)?;
+        if self.source.is_some() {
+            // A copy keeps the packets that an edit list hides.
+            return Ok(());
+        }
         let frames = probe::count_packets(self.tools, output)?;
         match frames == self.plan.frames as usize {
             true => Ok(()),

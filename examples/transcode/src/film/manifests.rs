@@ -181,7 +181,7 @@ impl Presentation<'_> {
         if !streams.subtitles.is_empty() {
             groups += ",SUBTITLES=\"SUBTITLES\"";
         }
-        let range = match self.recipe.video.appearance.transfer.as_deref() {
+        let range = match self.recipe.video.appearance.result_colors().0 {
             Some("smpte2084") => "PQ",
             Some("arib-std-b67") => "HLG",
             _ => "SDR",

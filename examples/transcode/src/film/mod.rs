@@ -3,6 +3,8 @@
 pub mod appearance;
 pub(crate) mod cause;
 pub mod codec;
+#[doc(hidden)]
+pub mod copy;
 pub mod encode;
 #[doc(hidden)]
 pub mod encoder;
@@ -28,6 +30,7 @@ pub mod summary;
 pub mod sync;
 pub mod tags;
 pub mod test_film;
+pub(crate) mod tone_map;
 pub mod tracks;
 #[doc(hidden)]
 pub mod verdict;
@@ -42,6 +45,15 @@ use std::path::Path;
 /// Reads a film and decides where to cut it. Rejects a damaged film unless the settings accept it. With
 /// [`Plan::from_packets`], the encoders reject a film whose damage only a decoder can find.
 pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Plan, Failure> {
+    Ok(read_and_plan(tools, source, settings)?.1)
+}
+
+/// Like [`plan_film`], and also returns what was read.
+fn read_and_plan(
+    tools: &Tools,
+    source: &Path,
+    settings: &Settings,
+) -> Result<(probe::Contents, Plan), Failure> {
     // A damaged packet may have no frame. Chunks that start at scene cuts overlap, which would hide a missing frame.
     let mut film = match settings.accept_damage || settings.scene_cuts {
         true => probe::read_tracks(tools, source, &settings.tracks)?,
@@ -57,8 +69,9 @@ pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Pl
         let miniatures = sync::miniatures(tools, source, &film.streams.video.appearance)?;
         scenes = scenes::cuts(miniatures.get(film.incomplete..).unwrap_or_default());
     }
-    plan::plan(&film, settings.chunk_seconds, &scenes).map_err(|error| match error {
+    let plan = plan::plan(&film, settings.chunk_seconds, &scenes).map_err(|error| match error {
         PlanError::Empty => Cause::Unreadable.refusal(error),
         PlanError::Time(_) | PlanError::TooLong => Cause::NeedsRepair.refusal(error),
-    })
+    })?;
+    Ok((film, plan))
 }

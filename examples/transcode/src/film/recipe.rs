@@ -1,10 +1,13 @@
 //! Decides how a source is encoded, and refuses one that would look wrong or lose more than `--drop` accepts.
 
+use super::appearance::Hdr;
 use super::cause::{self, Cause};
 use super::codec::Codec;
+use super::copy;
 use super::ladder::{self, RUNGS_MAX, Rendition};
 use super::losses;
 use super::plan::Plan;
+use super::property::Property;
 use super::ratio::Ratio;
 use super::settings::Settings;
 use crate::ffmpeg::Failure;
@@ -45,8 +48,16 @@ impl Recipe {
     /// Returns the parameters of a planned film. Fails like [`check`].
     pub fn new(plan: &Plan, settings: &Settings) -> Result<Self, Failure> {
         check(&plan.streams, settings)?;
-        Ok(Self {
-            video: plan.streams.video.clone(),
+        Ok(Self::unchecked(plan, settings))
+    }
+
+    pub(super) fn unchecked(plan: &Plan, settings: &Settings) -> Self {
+        let mut video = plan.streams.video.clone();
+        if video.appearance.is_tone_mapped {
+            video.appearance.hdr = Hdr::default();
+        }
+        Self {
+            video,
             time_base: plan.time_base,
             constant_rate: plan.constant_rate,
             from_packets: plan.from_packets,
@@ -56,7 +67,7 @@ impl Recipe {
             source_codec: plan.streams.codec.clone(),
             renditions: ladder::renditions(&plan.streams.video, settings),
             settings: settings.with_package(losses::package(&plan.streams, settings)),
-        })
+        }
     }
 
     /// Returns the frames per second, on average if the rate is variable.
@@ -66,7 +77,7 @@ impl Recipe {
 
     /// Whether the result has 10 bits.
     pub fn is_deep(&self) -> bool {
-        self.video.appearance.deep && !self.settings.eight_bit
+        self.settings.keeps_depth(&self.video.appearance)
     }
 
     /// Returns a sentence for each way in which the pictures differ from the source or from the request.
@@ -85,12 +96,16 @@ impl Recipe {
                 ));
             }
         }
-        if self.is_deep() && self.settings.codec == Codec::H264 {
-            notes.push(
-                "Few devices play H.264 with 10 bits; consider --codec hevc or --eight-bit.".into(),
-            );
+        if self.video.appearance.is_tone_mapped {
+            notes.push("The HDR colors of the source became SDR.".into());
         }
+        notes.extend(self.note_on_depth());
         notes
+    }
+
+    pub(super) fn note_on_depth(&self) -> Option<String> {
+        let advice = "Few devices play H.264 with 10 bits; add --sdr for a result that plays everywhere, or keep the colors with --codec hevc.";
+        (self.is_deep() && self.settings.codec == Codec::H264).then(|| advice.to_owned())
     }
 }
 
@@ -128,7 +143,22 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
     check_settings(settings)?;
     check_appearance(streams)?;
     check_codec(&streams.video, settings)?;
+    check_losses(losses::with_settings(streams, settings), settings)
+}
+
+/// Like [`check`], for the client. A film whose picture it will copy needs no encoder, and keeps what is within that picture.
+pub(crate) fn check_request(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
+    if !copy::is_picture_copied(streams, settings) {
+        return check(streams, settings);
+    }
+    check_settings(settings)?;
+    check_appearance(streams)?;
     let mut lost = losses::with_settings(streams, settings);
+    lost.retain(|property| ![Property::DynamicHdr, Property::ClosedCaptions].contains(property));
+    check_losses(lost, settings)
+}
+
+fn check_losses(mut lost: Vec<Property>, settings: &Settings) -> Result<(), Failure> {
     lost.retain(|property| !settings.tracks.may_drop(*property));
     if !lost.is_empty() {
         return Err(cause::refused_loss(&lost, &settings.tracks));
@@ -148,6 +178,11 @@ fn check_appearance(streams: &Streams) -> Result<(), Failure> {
     if appearance.hdr.needs_dolby_vision {
         return Err(Cause::LooksWrong.refusal(
             "the colors of the film are only right with Dolby Vision, which cannot be kept; use a source in HDR10",
+        ));
+    }
+    if appearance.is_tone_mapped && appearance.matrix.as_deref() == Some("ictcp") {
+        return Err(Cause::LooksWrong.refusal(
+            "--sdr cannot convert colors that are stored as ICtCp; use a source in HDR10",
         ));
     }
     // The options of a repair that copy the other tracks. Matroska does not support the subtitles of MP4.
@@ -183,7 +218,8 @@ fn check_codec(video: &Video, settings: &Settings) -> Result<(), Failure> {
         )));
     }
     let hdr = &video.appearance.hdr;
-    if settings.codec == Codec::Vp9 && (hdr.display.is_some() || hdr.light.is_some()) {
+    let has_metadata = hdr.display.is_some() || hdr.light.is_some();
+    if settings.codec == Codec::Vp9 && has_metadata && !video.appearance.is_tone_mapped {
         return Err(Cause::NeedsCodec.refusal(
             "VP9 cannot keep the HDR metadata of the film; use --codec hevc, av1 or h264",
         ));

@@ -1,6 +1,7 @@
 //! The settings of a film. Every chunk uses the same, and so does the run without a queue that the result is compared
 //! with.
 
+use super::appearance::Appearance;
 use super::codec::{Codec, PRESETS};
 use super::encoder::EncoderChoice;
 use super::ladder::Rung;
@@ -8,6 +9,7 @@ use super::quality::Target;
 use super::tracks::Selection;
 use clap::{Args as _, FromArgMatches as _};
 use serde::{Deserialize, Serialize};
+use std::ffi::OsStr;
 
 /// Settings of an encode. They are part of the identity of a run: other settings are another film.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, clap::Args)]
@@ -128,6 +130,12 @@ impl Package {
         matches!(self, Self::Hls | Self::Dash)
     }
 
+    /// Returns the form of a file with this extension, if a result can have it.
+    pub(crate) fn of_extension(extension: &OsStr) -> Option<Self> {
+        let mut forms = [Self::Mp4, Self::Mkv].into_iter();
+        forms.find(|form| extension.eq_ignore_ascii_case(form.extension()))
+    }
+
     /// Returns the extension of a file that contains a rendition.
     pub fn extension(self) -> &'static str {
         match self {
@@ -149,6 +157,11 @@ impl Settings {
             package: Some(package),
             ..self.clone()
         }
+    }
+
+    /// Whether an encoded result of pictures with this appearance has 10 bits.
+    pub(crate) fn keeps_depth(&self, appearance: &Appearance) -> bool {
+        appearance.deep && !self.eight_bit && !self.tracks.sdr
     }
 
     /// Whether a worker of version 0.1.2 would ignore one of the settings.

@@ -1,12 +1,13 @@
 //! The record of a finished film, from which its reports are made.
 
+use super::copy::{self, Copied, CopySummary};
 use super::encode::Encoded;
 use super::losses;
 use super::plan::Plan;
 use super::property::{self, Property};
 use super::quality::Quality;
 use super::recipe::Recipe;
-use super::settings::Package;
+use super::settings::{AudioCodec, Package};
 use super::verdict::Verdicts;
 use super::verify::Check;
 use serde::{Deserialize, Serialize};
@@ -29,9 +30,43 @@ pub struct Summary {
     #[doc(hidden)]
     #[serde(default)]
     pub verdicts: Verdicts,
+    /// The positions of the audio tracks that are copies.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub copied_audio: Vec<usize>,
+    /// Set if the picture is a copy.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub copy: Option<CopySummary>,
+    /// Whether `--only-if-smaller` asks for a copy, and none is possible.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub lacks_copy: bool,
 }
 
 impl Summary {
+    /// Returns the summary of a film that is only planned.
+    pub(crate) fn new(plan: Plan, recipe: Recipe) -> Self {
+        Self {
+            plan,
+            recipe,
+            encoded: Vec::new(),
+            join: None,
+            verdicts: Verdicts::default(),
+            copied_audio: Vec::new(),
+            copy: None,
+            lacks_copy: false,
+        }
+    }
+
+    pub(crate) fn copied(&self) -> Option<Copied> {
+        self.copy.as_ref().map(|copy| copy.kind)
+    }
+
+    pub(crate) fn has_copied_all_sound(&self) -> bool {
+        self.copied_audio.len() == self.plan.streams.audio.len()
+    }
+
     /// Returns the length of the film.
     pub fn length_s(&self) -> f64 {
         self.plan.length_us as f64 / 1e6
@@ -44,7 +79,10 @@ impl Summary {
 
     /// Returns the properties of the source that the result lacks.
     pub(crate) fn left_out(&self) -> Vec<Property> {
-        losses::with_settings(&self.plan.streams, &self.recipe.settings)
+        match &self.copy {
+            Some(copy) => copy.left_out.clone(),
+            None => losses::with_settings(&self.plan.streams, &self.recipe.settings),
+        }
     }
 
     /// Returns a sentence for each way in which the result differs from the source or from the request.
@@ -57,8 +95,46 @@ impl Summary {
                 format!("{name} has {kbps:.0} kbit/s instead of the requested {requested}.")
             })
         });
-        let notes = self.notes_on_tracks().into_iter();
-        notes.chain(self.recipe.notes()).chain(excesses).collect()
+        let mut notes = self.notes_on_tracks();
+        notes.extend(self.notes_on_picture());
+        notes.extend(excesses);
+        notes
+    }
+
+    fn notes_on_picture(&self) -> Vec<String> {
+        let settings = &self.recipe.settings;
+        if let Some(copied) = self.copied() {
+            let depth = self
+                .recipe
+                .note_on_depth()
+                .filter(|_| self.plan.streams.codec == "h264");
+            return [copied.note().to_owned()]
+                .into_iter()
+                .chain(depth)
+                .collect();
+        }
+        let mut notes = self.recipe.notes();
+        if self.lacks_copy {
+            notes.push(
+                "Encoding does not save a tenth, but no exact copy of the chosen tracks fits the container.".to_owned(),
+            );
+        } else if copy::is_picture_copied(&self.plan.streams, settings) {
+            notes.push(
+                "The video is encoded, because its copy would not play like the source.".to_owned(),
+            );
+        }
+        notes
+    }
+
+    fn notes_on_sound(&self) -> Vec<String> {
+        let settings = &self.recipe.settings;
+        if settings.audio_codec != AudioCodec::Copy || self.copied() == Some(Copied::File) {
+            return Vec::new();
+        }
+        let tracks = self.plan.streams.audio.iter().enumerate();
+        let encoded = tracks.filter(|(at, _)| !self.copied_audio.contains(at));
+        let note = |(at, track)| copy::note_on_encoded_sound(at + 1, track, settings.package());
+        encoded.map(note).collect()
     }
 
     fn notes_on_tracks(&self) -> Vec<String> {
@@ -92,6 +168,7 @@ impl Summary {
         if self.plan.streams.has_other_subtitles {
             notes.push("No subtitle track matches --subtitles, so the result has none.".to_owned());
         }
+        notes.extend(self.notes_on_sound());
         notes
     }
 

@@ -1,8 +1,8 @@
 //! Finds flashes and beeps, and measures the time between them.
 
 use super::appearance::{Appearance, Crop};
-use super::test_film;
 use super::tracks::Selection;
+use super::{test_film, tone_map};
 use crate::ffmpeg::probe::{self, Contents};
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::tool::{self, Errors};
@@ -20,6 +20,10 @@ pub const MINIATURE: (usize, usize) = (16, 9);
 pub const MINIATURE_BYTES: usize = MINIATURE.0 * MINIATURE.1 * 3;
 /// A frame, reduced to a few pixels.
 pub type Miniature = [u8; MINIATURE_BYTES];
+
+/// The filter that precedes the tone mapping for a miniature. The mapping is not linear, so it needs far more pixels than that.
+const BEFORE_TONE_MAPPING: &str =
+    "scale='min(iw,640)':'min(ih,640)':flags=area+accurate_rnd+full_chroma_int";
 
 /// The time base of frames whose times are their numbers.
 const NUMBERED_TIME_BASE: &str = "1/1000";
@@ -152,7 +156,12 @@ pub(super) fn chunk_filters(appearance: &Appearance) -> String {
     filters.extend(range.map(|range| format!("setparams=range={range}")));
     filters.extend(appearance.crop.map(Crop::filter));
     filters.extend(appearance.orientation.filters());
+    filters.extend(tone_mapping(appearance));
     filters.join(",")
+}
+
+fn tone_mapping(appearance: &Appearance) -> Option<String> {
+    (appearance.is_tone_mapped).then(|| tone_map::filters(appearance, BEFORE_TONE_MAPPING))
 }
 
 /// Completes an output that writes the miniatures to a file, and [logs](frame_log) the frames before these filters.
@@ -181,6 +190,7 @@ fn add_input(command: &mut Command, file: &Path, appearance: &Appearance) -> Str
         filters.extend(appearance.crop.map(Crop::filter));
         filters.extend(orientation.filters());
     }
+    filters.extend(tone_mapping(appearance));
     filters.push(String::new());
     command.arg("-i").arg(file).args(["-map", "0:V:0"]);
     filters.join(",")

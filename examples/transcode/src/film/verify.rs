@@ -3,12 +3,14 @@
 //! Both files are measured again and in the same way. Nothing here comes from the plan, because a fault in the plan is
 //! also in the film. `shared` runs the same checks if the workers have decoded the frames.
 
+mod copied;
 mod pictures;
 mod proof;
 mod rendition;
 mod shared;
 mod survey;
 
+pub(crate) use copied::{copied_picture, copied_sounds};
 pub(crate) use pictures::Resemblance;
 pub(crate) use shared::has_used_verdicts;
 #[doc(hidden)]
@@ -255,7 +257,7 @@ pub(crate) fn files(dir: &Path) -> Result<Vec<(String, PathBuf)>, Failure> {
     Ok(files.into_iter().map(named).collect())
 }
 
-fn complete(source: &Contents, accept_damage: bool) -> Check {
+pub(super) fn complete(source: &Contents, accept_damage: bool) -> Check {
     if !source.damage.is_empty() {
         let damage = source.damage.join("; ");
         return if accept_damage {

@@ -1,7 +1,7 @@
 //! The job that joins the results of a film.
 
 use super::payload::Payload;
-use super::{AudioSource, Contract, Made, SUMMARY_FILE, read_json};
+use super::{AUDIO_FILE, AudioSource, Contract, Made, SUMMARY_FILE, read_json};
 use crate::ffmpeg::tool::cannot;
 use crate::ffmpeg::{Failure, Tools};
 use crate::film::encode;
@@ -88,7 +88,7 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
                     return Err(differs_from_plan("an audio track"));
                 }
                 summary.verdicts.sounds.push(verdict.clone());
-                parts.audio.push(line.file(Path::new("audio.m4a"))?);
+                parts.audio.push(line.file(Path::new(AUDIO_FILE))?);
             }
             Made::Chunk {
                 number,

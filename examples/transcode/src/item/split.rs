@@ -7,10 +7,10 @@ use super::payload::Payload;
 use super::{AudioSource, Contract, PAYLOAD_FILE, Piece, Request, SUMMARY_FILE, read_json};
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
+use crate::film::copy::sound;
 use crate::film::recipe::Recipe;
 use crate::film::split::{self, ChunkFile};
 use crate::film::summary::Summary;
-use crate::film::verdict::Verdicts;
 use crate::film::{encode, extras, plan_film};
 use crate::json::write_json;
 use std::fs;
@@ -32,13 +32,7 @@ pub(super) fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
     let job = Job {
         tools,
         source,
-        summary: Summary {
-            plan,
-            recipe,
-            encoded: Vec::new(),
-            join: None,
-            verdicts: Verdicts::default(),
-        },
+        summary: Summary::new(plan, recipe),
         spoil: request.spoil,
         dir: tool::absolute(scratch.path())?,
         items: contract.items()?,
@@ -82,30 +76,41 @@ impl Job<'_> {
     fn emit_audio_and_extras(&self) -> Result<(), Failure> {
         let Summary { plan, recipe, .. } = &self.summary;
         let package = recipe.settings.package();
-        let (audio, files) = tool::both(
+        let (copied_audio, files) = tool::both(
             || self.emit_audio(),
             || extras::extract(self.tools, &self.source, plan, package, &self.dir),
         );
-        audio?;
+        let summary = Summary {
+            copied_audio: copied_audio?,
+            ..self.summary.clone()
+        };
         let mut files = files?;
         let summary_file = self.dir.join(SUMMARY_FILE);
-        write_json(&summary_file, &self.summary)?;
+        write_json(&summary_file, &summary)?;
         files.push(summary_file);
         self.emit(plan.streams.audio.len(), &Piece::Extras, &files)
     }
 
-    fn emit_audio(&self) -> Result<(), Failure> {
+    /// Returns the positions of the tracks that are copies.
+    fn emit_audio(&self) -> Result<Vec<usize>, Failure> {
         let Summary { plan, recipe, .. } = &self.summary;
-        let files = split::audio(self.tools, &self.source, plan, &self.dir)?;
-        for (at, (track, file)) in plan.streams.audio.iter().zip(files).enumerate() {
-            let piece = Piece::Audio {
-                number: at + 1,
-                kbps: encode::audio_kbps(recipe.settings.audio_kbps, track.channels),
-                source: AudioSource::new(plan, track),
+        let files = sound::extract(self.tools, &self.source, plan, recipe, &self.dir)?;
+        for (at, (track, file)) in plan.streams.audio.iter().zip(&files).enumerate() {
+            let number = at + 1;
+            let source = AudioSource::new(plan, track);
+            let piece = if file.is_copy {
+                Piece::CopiedAudio { number, source }
+            } else {
+                let kbps = encode::audio_kbps(recipe.settings.audio_kbps, track.channels);
+                Piece::Audio {
+                    number,
+                    kbps,
+                    source,
+                }
             };
-            self.emit(at, &piece, &[file])?;
+            self.emit(at, &piece, std::slice::from_ref(&file.path))?;
         }
-        Ok(())
+        Ok(sound::copied_positions(&files))
     }
 
     fn emit_chunk(

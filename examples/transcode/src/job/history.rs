@@ -53,7 +53,7 @@ fn describe(view: &JobView) -> (Kind, String) {
     match (stage, piece.map(|piece| piece.content)) {
         (Some(SPLIT), _) => (Kind::Split, "split".to_owned()),
         (Some(ENCODE), Ok(Piece::Chunk { number, .. })) => (Kind::Chunk, format!("chunk {number}")),
-        (Some(ENCODE), Ok(Piece::Audio { number, .. })) => {
+        (Some(ENCODE), Ok(Piece::Audio { number, .. } | Piece::CopiedAudio { number, .. })) => {
             (Kind::Tracks, format!("sound {number}"))
         }
         (Some(ENCODE), _) => (Kind::Tracks, "extras".to_owned()),

@@ -9,7 +9,6 @@ use crate::film::encode::Encoded;
 use crate::film::quality::{Quality, Target};
 use crate::film::summary::Summary;
 use crate::film::tracks::Track;
-use crate::film::verify::Check;
 use crate::job::history::{self, Kind};
 use crate::say::{clock, escape, size};
 use base64::Engine as _;
@@ -56,12 +55,8 @@ pub fn write(tools: &Tools, account: &Account, file: &Path) -> Result<(), Failur
         // The report is most useful for a film that cannot be read.
         pictures(tools, account).unwrap_or_default(),
         figures(account),
-        renditions(summary),
-        quality(summary),
-        bit_rate(summary),
-        workers(&account.jobs),
-        attempts(&account.jobs),
-        checks(&account.checks),
+        encoding(account),
+        checks(account),
     ];
     let html = page(&title, &body, " Point at a plot to see its values.");
     std::fs::write(file, html).map_err(cannot("write", file))
@@ -143,7 +138,13 @@ fn figures(account: &Account) -> String {
             format!("{:.2}×", length_s / took_s.max(1e-3)),
         ),
     ];
-    cards(&figures)
+    // A copy has not waited for a queue.
+    let count = if account.summary.copy.is_some() {
+        2
+    } else {
+        figures.len()
+    };
+    cards(&figures[..count])
 }
 
 /// Shows names with their values.
@@ -152,6 +153,22 @@ pub(super) fn cards(figures: &[(String, String)]) -> String {
         .iter()
         .map(|(name, value)| format!("<div><dt>{name}</dt><dd>{value}</dd></div>"));
     format!("<dl>{}</dl>", String::from_iter(figures))
+}
+
+/// Returns the sections about the chunks and their jobs. A copy has none.
+fn encoding(account: &Account) -> String {
+    let summary = &account.summary;
+    if summary.copy.is_some() {
+        return String::new();
+    }
+    let sections = [
+        renditions(summary),
+        quality(summary),
+        bit_rate(summary),
+        workers(&account.jobs),
+        attempts(&account.jobs),
+    ];
+    sections.join("\n")
 }
 
 fn renditions(summary: &Summary) -> String {
@@ -347,8 +364,8 @@ fn attempts(jobs: &[JobView]) -> String {
     section("Attempts", &text, &content)
 }
 
-fn checks(checks: &[Check]) -> String {
-    let rows = super::grouped(checks)
+fn checks(account: &Account) -> String {
+    let rows = super::grouped(&account.checks)
         .into_iter()
         .map(|(renditions, check)| {
             let verdict = match check.passed {
@@ -359,7 +376,10 @@ fn checks(checks: &[Check]) -> String {
             let [name, renditions, seen] = [check.name, &renditions, &check.seen].map(escape);
             vec![name, renditions, verdict.to_owned(), seen]
         });
-    let text = "Each rendition was decoded and compared with the source, frame by frame.";
+    let text = match account.summary.copy {
+        Some(_) => "The copy was compared with the source.",
+        None => "Each rendition was decoded and compared with the source, frame by frame.",
+    };
     section("Checks", text, &table(&["Check", "", "", "Measured"], rows))
 }
 

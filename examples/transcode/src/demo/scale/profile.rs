@@ -3,6 +3,7 @@
 use super::curve::Curve;
 use super::model::CLIENT_CORES;
 use crate::item::Piece;
+use crate::item::payload::Payload;
 use crate::job::history::{self, Kind};
 use anyhow::Context as _;
 use quorate_work_queue::{Blob, JobView, LogTime};
@@ -180,7 +181,10 @@ impl Profile {
 }
 
 fn chunk_length_s(view: &JobView) -> Option<f64> {
-    match serde_json::from_slice(&view.job.payload).ok()? {
+    match serde_json::from_slice::<Payload<Piece>>(&view.job.payload)
+        .ok()?
+        .content
+    {
         Piece::Chunk { chunk, .. } => Some(chunk.length_us as f64 / 1e6),
         _ => None,
     }

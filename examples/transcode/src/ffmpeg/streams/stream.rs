@@ -181,6 +181,7 @@ impl StreamReport {
                 hdr,
                 is_3d_or_360: self.side_data_list.iter().any(SideData::is_3d_or_360),
                 changes_aspect: false,
+                is_tone_mapped: false,
             },
         })
     }

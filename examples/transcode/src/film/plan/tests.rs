@@ -31,6 +31,7 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
             has_other_audio: false,
             has_other_subtitles: false,
             changes_header: false,
+            pixel_format: String::new(),
         },
         frames: frames.to_vec(),
         incomplete: 0,

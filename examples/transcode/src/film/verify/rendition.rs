@@ -3,7 +3,9 @@
 use super::{Check, END_TOLERANCE_S, Resemblance, holds_captions};
 use crate::ffmpeg::probe::{AudioSpan, Contents};
 use crate::ffmpeg::{Failure, Tools};
+use crate::film::appearance::Appearance;
 use crate::film::sync::{self, Beat, Miniature};
+use crate::film::tone_map::BT709;
 use crate::film::tracks::Selection;
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -101,11 +103,24 @@ pub(super) fn compare(
     }
     checks.push(measured.resemblance.same_pictures());
     checks.push(measured.resemblance.same_colors());
+    if expected.streams.video.appearance.is_tone_mapped {
+        checks.push(is_sdr(&seen.streams.video.appearance));
+    }
     if sync::is_test_film(&expected.streams) && !seen.audio.is_empty() {
         let beats = sync::beats_at(tools, film, &measured.flashes, &times)?;
         checks.push(flash_and_beep(length_s, &beats));
     }
     Ok(())
+}
+
+/// The miniatures do not show which colors the header of a tone-mapped result states.
+fn is_sdr(result: &Appearance) -> Check {
+    let stated = [&result.transfer, &result.primaries, &result.matrix];
+    if !result.deep && stated.iter().all(|name| name.as_deref() == Some(BT709)) {
+        Check::new("SDR", true, "BT.709 with 8 bits".to_owned())
+    } else {
+        Check::new("SDR", false, "it is not BT.709 with 8 bits".to_owned())
+    }
 }
 
 fn frame_times(times: &[f64], expected: &[f64]) -> Check {
@@ -151,9 +166,12 @@ fn sound(
         (None, Some(_)) => Check::new(name, false, "lost".to_owned()),
         (Some(seen), Some(expected)) => {
             let expected_s = expected.end_s - origin_s;
+            // An encoded track starts with the first frame, and a copied one as in the source.
+            let start_s = expected.start_s - origin_s;
+            let starts = start_s.min(0.0) - tolerance_s..=start_s.max(0.0) + tolerance_s;
             Check::new(
                 name,
-                (seen.end_s - expected_s).abs() <= tolerance_s && seen.start_s.abs() <= tolerance_s,
+                (seen.end_s - expected_s).abs() <= tolerance_s && starts.contains(&seen.start_s),
                 format!(
                     "from {:.3} s to {:.3} s, in the source to {expected_s:.3} s",
                     seen.start_s, seen.end_s
