@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# build-commit.sh COMMIT DIR [--clients|--server]: builds `quorate` of an earlier commit, with its default features, into DIR/COMMIT/bin.
+# build-commit.sh COMMIT DIR [--clients|--server|--transcode]: builds `quorate` of an earlier commit, with its default features, into DIR/COMMIT/bin.
 # With --clients, also builds the example `quickstart` of that commit, and load.rs against its libraries.
 # With --server, builds only the program of the image work-queue, into DIR/COMMIT-server/bin.
+# With --transcode, builds only the transcoder without its features, into DIR/COMMIT-transcode/bin.
 # The sources stay in DIR/COMMIT/source. Programs that are up to date are not built again.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")") commit=$1 dir=$(realpath --canonicalize-missing "$2") clients=${3:-}
 name=$commit packages=(--package quorate) programs=(quorate)
 if [ "$clients" = --server ]; then
     name=$commit-server packages=(--package quorate-work-queue --features server) programs=(quorate-work-queue) clients=
+elif [ "$clients" = --transcode ]; then
+    name=$commit-transcode packages=(--package transcode --no-default-features) programs=(transcode) clients=
 fi
 source=$dir/$name/source bin=$dir/$name/bin
 

@@ -43,7 +43,7 @@ impl Copied {
         match self {
             Self::SameCodec => "The video is copied, because it has the wanted codec.",
             Self::Tracks => "The tracks are copied, because encoding does not save a tenth.",
-            Self::File => "The file is copied, because encoding does not save a tenth.",
+            Self::File => "The file is copied, because a conversion does not save a tenth.",
         }
     }
 }
