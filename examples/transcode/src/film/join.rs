@@ -329,8 +329,11 @@ impl Joiner<'_> {
         command.arg(output);
         tool::run(command)?;
         if self.source.is_some() {
-            // A copy keeps the packets that an edit list hides.
-            return Ok(());
+            // A copy keeps the packets that an edit list hides, so their number says nothing.
+            return match self.recipe.settings.package() {
+                Package::Mp4 => mp4::end_first_track(output, self.plan.length_us),
+                _ => Ok(()),
+            };
         }
         let frames = probe::count_packets(self.tools, output)?;
         match frames == self.plan.frames as usize {

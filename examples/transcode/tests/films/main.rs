@@ -18,6 +18,7 @@ mod results;
 mod scale;
 mod sound;
 mod split;
+mod tone_mapping;
 mod verdicts;
 
 use fixture::{
