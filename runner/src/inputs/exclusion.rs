@@ -21,17 +21,30 @@ pub(super) fn excluded_files(
     if patterns.is_empty() {
         return Ok(excluded);
     }
-    let files = candidates(inputs, &Here::new()?);
+    let files = inputs
+        .iter()
+        .filter_map(|(input, root)| Some((input.file.as_ref()?.path.as_path(), root.as_path())));
+    let files: Vec<(&Path, &Path)> = files.collect();
     for pattern in patterns {
-        let found = matching(pattern, &files);
-        let found =
-            found.map_err(|error| Error::usage(format!("--exclude {pattern:?}: {error}")))?;
+        let found = excluded_by(pattern, &files)?;
         if found.is_empty() {
             events.warn(format_args!("--exclude {pattern:?} matches no input"));
         }
-        excluded.extend(found.into_iter().map(|file| file.path.to_owned()));
+        excluded.extend(found.into_iter().map(Path::to_owned));
     }
     Ok(excluded)
+}
+
+/// Returns the paths that match one pattern of `--exclude`. Each path comes with the root of its argument, and need not exist.
+///
+/// # Errors
+/// Fails if the pattern is empty or too large, or if the current directory is unknown.
+#[doc(hidden)]
+pub fn excluded_by<'a>(pattern: &str, files: &[(&'a Path, &Path)]) -> Result<Vec<&'a Path>> {
+    let files = candidates(files, &Here::new()?);
+    let found = matching(pattern, &files);
+    let found = found.map_err(|error| Error::usage(format!("--exclude {pattern:?}: {error}")))?;
+    Ok(found.into_iter().map(|file| file.path).collect())
 }
 
 /// An input file, with the names in each form of its path.
@@ -42,15 +55,13 @@ struct Candidate<'a> {
     from_root: Vec<String>,
 }
 
-fn candidates<'a>(inputs: &'a [(Input, PathBuf)], here: &Here) -> Vec<Candidate<'a>> {
+fn candidates<'a>(inputs: &[(&'a Path, &Path)], here: &Here) -> Vec<Candidate<'a>> {
     let mut files = Vec::new();
     let mut inside = Vec::new();
-    for (input, root) in inputs {
-        if let Some(file) = &input.file {
-            let resolved = here.resolve(&file.path);
-            inside.extend([here.resolve(root).join("*"), resolved.clone()]);
-            files.push((file.path.as_path(), resolved));
-        }
+    for (path, root) in inputs {
+        let resolved = here.resolve(path);
+        inside.extend([here.resolve(root).join("*"), resolved.clone()]);
+        files.push((*path, resolved));
     }
     let root = common_dir(&inside);
     let candidates = files.into_iter().map(|(path, resolved)| Candidate {
