@@ -198,7 +198,7 @@ impl Output {
         Ok(file.map(|file| (String::new(), file)).into_iter().collect())
     }
 
-    async fn files_in(&self, name: &Path) -> anyhow::Result<Files<File>> {
+    pub(super) async fn files_in(&self, name: &Path) -> anyhow::Result<Files<File>> {
         let Some(bucket) = &self.bucket else {
             return list(&self.root.join(name));
         };
