@@ -1,5 +1,7 @@
 //! Human-readable output: numbered steps, facts, a table, and a progress bar on terminals. The bar uses standard error,
-//! and everything else standard output.
+//! and everything else standard output. Without a terminal, the `progress_log` takes the place of the bar.
+
+pub(crate) mod progress_log;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::fmt::Display;
@@ -51,6 +53,8 @@ pub(crate) fn size(bytes: u64) -> String {
 /// Prints the progress of the work.
 pub struct Teller {
     step: u32,
+    /// The number and the title of the current step.
+    heading: String,
     began: Instant,
     bar: ProgressBar,
 }
@@ -67,6 +71,7 @@ impl Teller {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         Self {
             step: 0,
+            heading: String::new(),
             began: Instant::now(),
             bar,
         }
@@ -76,7 +81,9 @@ impl Teller {
     pub fn step(&mut self, what: impl Display) {
         self.step += 1;
         let elapsed = self.began.elapsed().as_secs_f64();
-        self.line(format_args!("\n[{}] {what}  ({elapsed:.1} s)", self.step));
+        self.heading = format!("[{}] {what}", self.step);
+        self.line(format_args!("\n{}  ({elapsed:.1} s)", self.heading));
+        progress_log::set(&self.heading);
     }
 
     /// Prints a fact within a step.
@@ -108,7 +115,9 @@ impl Teller {
         };
         self.bar.set_length(jobs.max(1));
         self.bar.set_position(done.min(jobs));
-        self.bar.set_message(count + &message.into());
+        let message = count + &message.into();
+        progress_log::set(format!("{}, {message}", self.heading));
+        self.bar.set_message(message);
     }
 
     /// Removes the bar.

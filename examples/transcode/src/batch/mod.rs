@@ -34,6 +34,7 @@ use crate::demo::Verdict;
 use crate::ffmpeg::{self, Failure, Tools};
 use crate::film::recipe;
 use crate::film::settings::Settings;
+use crate::say::progress_log::ProgressLog;
 use crate::{report, say};
 use command::Command;
 use decide::Task;
@@ -64,6 +65,7 @@ pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     if options.local {
         ffmpeg::check_encoder(tools, options.one.task.settings.codec.encoder())?;
     }
+    let _log = ProgressLog::start("looking at the input");
     match options.is_batch() {
         true => Box::pin(run_batch(tools, options)).await,
         false => Box::pin(single::run(tools, options)).await,

@@ -1,10 +1,11 @@
 //! Shows a batch: a line on standard output for each film that ends, and on a terminal the running films and the totals below them.
+//! Without a terminal, the [`progress_log`] gets those.
 
 use super::summary;
 use super::tally::{Row, State, Totals};
 use crate::job::watch::FilmProgress;
 use crate::run::ADVICE_DELAY;
-use crate::say;
+use crate::say::{self, progress_log};
 use anyhow::anyhow;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use std::cell::RefCell;
@@ -22,6 +23,8 @@ const ESTIMATE_DELAY: Duration = Duration::from_secs(15);
 const INDENT: usize = 15;
 /// The number of running films that have a line.
 const LINES_MAX: usize = 12;
+/// The number of running films that a line of the log names.
+const LOGGED_MAX: usize = 3;
 
 pub(super) struct Screen {
     lines: MultiProgress,
@@ -69,6 +72,7 @@ impl Screen {
             "Examining the films: {pos} of {len}",
         ));
         totals.tick();
+        progress_log::set(format!("examining the films, 0 of {films}"));
         Self {
             lines,
             totals,
@@ -92,6 +96,11 @@ impl Screen {
         }
         self.films.borrow_mut().rows.push(row);
         self.totals.inc(1);
+        progress_log::set(format!(
+            "examining the films, {} of {}",
+            self.totals.position(),
+            self.totals.length().unwrap_or_default()
+        ));
     }
 
     pub(super) fn has_failed(&self, at: usize) -> bool {
@@ -185,9 +194,6 @@ impl Screen {
     }
 
     fn draw(&self, elapsed: Duration) {
-        if self.totals.is_hidden() {
-            return;
-        }
         let films = self.films.borrow();
         let (all, running, (done, left)) =
             (Totals::of(&films.rows), films.running.len(), films.work());
@@ -207,6 +213,10 @@ impl Screen {
         self.totals.set_length((done + left) as u64);
         self.totals.set_position(done as u64);
         self.totals.set_message(format!("{time}, {}", all.saved()));
+        if self.totals.is_hidden() {
+            let totals = format!("{}; {time}", self.totals.prefix());
+            progress_log::set(status(&totals, &films.steps()));
+        }
     }
 
     /// Clears the terminal, and returns the films.
@@ -216,7 +226,29 @@ impl Screen {
     }
 }
 
+/// Returns the state of a batch as one line. Each running film comes with its step.
+fn status(totals: &str, steps: &[(&str, String)]) -> String {
+    let mut text = totals.to_owned();
+    for (film, step) in steps.iter().take(LOGGED_MAX) {
+        // The percentage is padded for the terminal.
+        let words: Vec<&str> = step.split_whitespace().collect();
+        text += &format!("; {film}: {}", words.join(" "));
+    }
+    if steps.len() > LOGGED_MAX {
+        text += &format!("; and {} more", steps.len() - LOGGED_MAX);
+    }
+    text
+}
+
 impl Films {
+    /// Returns the name and the step of each running film.
+    fn steps(&self) -> Vec<(&str, String)> {
+        let running = self.running.iter();
+        running
+            .map(|(at, film)| (self.rows[*at].source.as_str(), film.line.prefix()))
+            .collect()
+    }
+
     /// Returns the work that this command has done, and the work that is left.
     fn work(&self) -> (f64, f64) {
         let known = self
@@ -246,6 +278,27 @@ impl Films {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_of_the_log_names_only_the_first_running_films() {
+        let steps = [
+            ("a", "encoding   5%"),
+            ("b", "checking"),
+            ("c", "copying"),
+            ("d", "queued"),
+        ];
+        let steps = steps.map(|(film, step)| (film, step.to_owned()));
+        for (films, expected) in [
+            (0, "totals"),
+            (1, "totals; a: encoding 5%"),
+            (
+                4,
+                "totals; a: encoding 5%; b: checking; c: copying; and 1 more",
+            ),
+        ] {
+            assert_eq!(status("totals", &steps[..films]), expected);
+        }
+    }
 
     #[test]
     fn the_estimate_ignores_the_chunks_of_an_earlier_command_and_the_rest_of_a_failed_film() {
