@@ -18,6 +18,7 @@ pub fn pages() -> Vec<Page> {
             .topics(&[Topic::Connection, Topic::Files])
             .defaults_of(Pattern::WorkQueue)
             .section("Result", &["output", "package", "report", "no-compare"])
+            .section("Files of a batch", &["exclude", "sidecars"])
             .section("Picture", &[])
             .section("Tracks", &[])
             .section("Chunks", &[])

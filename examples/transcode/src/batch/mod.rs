@@ -3,7 +3,8 @@
 //!
 //! The command finds the films (`scan`), names their results (`names`, `earlier`), and decides which need work (`decide`). Each of those
 //! becomes one run (`film`) on a cluster or in this process (`engine`), and is delivered to the `output`. The `schedule` starts
-//! films as `admission` allows, and they take `turns` at the steps that load the client.
+//! films as `admission` allows, and they take `turns` at the steps that load the client. `sidecars` copies the files that
+//! belong to a film.
 
 mod admission;
 mod command;
@@ -22,6 +23,7 @@ mod sameness;
 pub(crate) mod scan;
 mod schedule;
 mod screen;
+mod sidecars;
 mod single;
 mod space;
 pub(crate) mod summary;
@@ -45,6 +47,7 @@ use local::Local;
 use output::Output;
 use scan::Found;
 use screen::Screen;
+use sidecars::Sidecars;
 use std::time::{Duration, Instant};
 use tally::{Row, Tally};
 use turns::Turns;
@@ -57,6 +60,7 @@ struct Batch<'a> {
     output: Output,
     screen: Screen,
     turns: Turns,
+    sidecars: Option<Sidecars>,
 }
 
 /// Runs `transcode run`, for one film or for a batch.
@@ -66,17 +70,22 @@ pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
         ffmpeg::check_encoder(tools, options.one.task.settings.codec.encoder())?;
     }
     let _log = ProgressLog::start("looking at the input");
-    match options.is_batch() {
-        true => Box::pin(run_batch(tools, options)).await,
-        false => Box::pin(single::run(tools, options)).await,
+    if options.is_batch() {
+        return Box::pin(run_batch(tools, options)).await;
     }
+    options.check_one_film()?;
+    Box::pin(single::run(tools, options)).await
 }
 
 async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     let (began, settings) = (Instant::now(), options.settings());
     recipe::check_settings(&settings)?;
     let mut output = Output::open(options.directory()?, &settings)?;
-    let found = scan::scan(&options.inputs(), output.root()).await?;
+    let mut found = scan::scan(&options.inputs(), output.root()).await?;
+    if options.sidecars {
+        found.add_neighbors().await?;
+    }
+    let unmatched = found.exclude(&options.exclude)?;
     names::check_apart(&found, output.root(), &settings)?;
     let report = options.one.task.report.as_deref();
     let mut cluster = None;
@@ -87,7 +96,14 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
         output.claim().await?;
         report.map(report::batch::check).transpose()?;
     }
-    found.notes().for_each(say::line);
+    let mut sidecars = None;
+    if options.sidecars {
+        sidecars = Some(Sidecars::open(&mut found, &output, options.directory()?).await?);
+    }
+    found.notes().chain(unmatched).for_each(say::line);
+    if options.dry_run {
+        found.exclusions().for_each(say::line);
+    }
     let batch = Batch {
         tools,
         options,
@@ -95,9 +111,11 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
         output,
         screen: Screen::new(found.sources.len(), options.dry_run),
         turns: Turns::new(local::cores()),
+        sidecars,
     };
     let namings = batch.name_all(&found).await?;
     let mut tasks = batch.decide_all(&found, &namings).await;
+    batch.update_sidecars(0..found.sources.len()).await;
     if options.dry_run || !tasks.is_empty() {
         batch.screen.warn();
     }
@@ -111,14 +129,18 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
     };
     let tally = Tally {
         rows: batch.screen.finish(),
-        others: found.others.values().sum(),
+        others: found.left_alone().values().sum(),
         took: began.elapsed(),
     };
+    let sidecars = batch.sidecars.as_ref().map(Sidecars::counts);
+    if let Some(counts) = sidecars {
+        say::line(format_args!("\n{}", counts.text(options.dry_run)));
+    }
     if options.dry_run {
         if let Some(renewal) = summary::renewal(&tally.rows, &Command::of_user()) {
             say::line(format_args!("\n{renewal}"));
         }
-        say::line(tally.forecast());
+        say::line(summary::forecast(&tally, found.excluded.len()));
         return Ok(Verdict::Passed);
     }
     say::line(summary::text(&tally, options, &Command::of_user()));
@@ -126,10 +148,10 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
         report::batch::write(&tally, &batch.settings, file)?;
     }
     worked?;
-    Ok(match tally.rows.iter().any(Row::has_failed) {
-        true => Verdict::Failed,
-        false => Verdict::Passed,
-    })
+    if tally.rows.iter().any(Row::has_failed) || sidecars.is_some_and(|counts| counts.failed > 0) {
+        return Ok(Verdict::Failed);
+    }
+    Ok(Verdict::Passed)
 }
 
 impl Batch<'_> {

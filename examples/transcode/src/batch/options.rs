@@ -34,6 +34,12 @@ pub struct Options {
     /// List what would be done, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Leave out the files and directories with this name or path, which can have wildcards; can be repeated
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) exclude: Vec<String>,
+    /// Copy the files that have the name of a film, such as film.en.srt or film-poster.jpg, next to its result, and keep them up to date
+    #[arg(long)]
+    pub(crate) sidecars: bool,
     /// In a batch, encode the films again that were found damaged or failed a check
     #[arg(long)]
     pub(crate) retry: bool,
@@ -65,6 +71,26 @@ impl Options {
                 || file::bucket_url(film).is_some()
                 || has_slash && !task.settings.is_directory()
         })
+    }
+
+    /// Refuses the options that only a batch has.
+    pub(super) fn check_one_film(&self) -> anyhow::Result<()> {
+        if !self.exclude.is_empty() {
+            return Err(refusal(
+                "--exclude selects among several films; remove it, or name a directory",
+            ));
+        }
+        if !self.sidecars {
+            return Ok(());
+        }
+        let advice = if self.one.task.settings.is_directory() {
+            "name the directory of the film, and an --output directory"
+        } else {
+            "end --output with a slash, as in --output out/"
+        };
+        Err(refusal(format!(
+            "--sidecars needs a batch, which keeps records of its copies; {advice}"
+        )))
     }
 
     /// Returns the output of a batch.

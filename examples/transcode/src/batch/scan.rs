@@ -1,10 +1,14 @@
 //! Finds the films among the files that the user names.
 
+mod exclusion;
+mod neighbors;
+
 use super::file::{self, File, shown};
 use super::local;
 use super::output::RECORDS;
 use super::refusal;
 use futures::TryStreamExt as _;
+use quorate_core::text::count;
 use quorate_work_queue::{BlobEntry, BlobError, Blobs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -41,6 +45,15 @@ pub(super) struct Source {
     pub(super) problem: Option<String>,
 }
 
+/// A file that is no film.
+#[derive(Debug)]
+pub(super) struct Other {
+    pub(super) file: File,
+    /// How the notes name it, such as `*.srt`. It has none if no argument names it, or if it is copied as a sidecar.
+    pub(super) kind: Option<String>,
+    pub(super) is_excluded: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     /// In the order of their names.
@@ -49,8 +62,14 @@ pub(crate) struct Found {
     pub(super) roots: BTreeSet<PathBuf>,
     /// The arguments by their real paths, which differ if they contain links.
     arguments: BTreeMap<PathBuf, PathBuf>,
-    /// The number of files that are no films, by their kind.
-    pub(super) others: BTreeMap<String, u64>,
+    /// The sources that `--exclude` leaves out, each with its pattern.
+    pub(super) excluded: Vec<(Source, String)>,
+    /// The real paths of those.
+    excluded_paths: BTreeSet<PathBuf>,
+    /// The files that are no films, by their paths as the user has named them.
+    pub(super) others: BTreeMap<PathBuf, Other>,
+    /// The films in the directories of those that are arguments themselves, if `--sidecars` needs them.
+    pub(super) neighbors: BTreeSet<PathBuf>,
     /// The directories that were not entered.
     skipped: BTreeSet<PathBuf>,
 }
@@ -95,20 +114,36 @@ pub(crate) async fn scan(inputs: &[PathBuf], output: &Path) -> anyhow::Result<Fo
 }
 
 impl Found {
-    /// Returns the paths or URLs of the films.
+    /// Returns the paths or URLs of the films, including the excluded ones.
     pub(crate) fn films(&self) -> impl Iterator<Item = PathBuf> {
-        self.sources.iter().map(|it| it.file.location())
+        let excluded = self.excluded.iter().map(|(source, _)| source);
+        let all = self.sources.iter().chain(excluded);
+        all.map(|source| source.file.location())
+    }
+
+    /// Returns the number of files that are no films and are left alone, by their kind.
+    pub(super) fn left_alone(&self) -> BTreeMap<&str, u64> {
+        let mut counts = BTreeMap::new();
+        let others = self.others.values();
+        for kind in others.filter_map(|other| other.kind.as_deref()) {
+            *counts.entry(kind).or_default() += 1;
+        }
+        counts
     }
 
     /// Returns the path of a source as the user has named it.
     pub(super) fn as_named(&self, source: &Source) -> PathBuf {
-        let real = source.file.location();
+        self.path_as_named(&source.file)
+    }
+
+    fn path_as_named(&self, file: &File) -> PathBuf {
+        let real = file.location();
         let named = real.ancestors().find_map(|root| {
             let below = real.strip_prefix(root).ok()?;
             Some(self.arguments.get(root)?.iter().chain(below).collect())
         });
         named
-            .filter(|_| matches!(source.file, File::Local(_)))
+            .filter(|_| matches!(file, File::Local(_)))
             .unwrap_or(real)
     }
 
@@ -133,7 +168,9 @@ impl Found {
             .iter()
             .flat_map(|name| name.ancestors())
             .any(is_listed);
-        if is_found || source.ancestors().any(|dir| self.skipped.contains(dir)) {
+        let is_passed_over =
+            |path: &Path| self.skipped.contains(path) || self.excluded_paths.contains(path);
+        if is_found || source.ancestors().any(is_passed_over) {
             return Vec::new();
         }
         names
@@ -141,11 +178,14 @@ impl Found {
 
     /// Returns lines about everything that is left alone.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        let mut others = Vec::from_iter(&self.others);
-        others.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+        let mut others = Vec::from_iter(self.left_alone());
+        others.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         let others = Vec::from_iter(others.iter().map(|(kind, count)| format!("{count} {kind}")));
         let skipped = Vec::from_iter(self.skipped.iter().map(|it| shown(it)));
+        let excluded =
+            (!self.excluded.is_empty()).then(|| count(self.excluded.len() as u64, "film"));
         let lists = [
+            ("what --exclude matches", excluded.into_iter().collect()),
             ("other files than videos", others),
             ("outputs, and hidden or system directories", skipped),
         ];
@@ -268,22 +308,33 @@ impl Found {
     }
 
     fn add(&mut self, file: File, name: &Path) {
-        let is_of_macos =
-            (name.file_name()).is_some_and(|it| it.as_encoded_bytes().starts_with(b"._"));
-        let kind = match extension(name) {
-            _ if is_of_macos => "._*".to_owned(),
-            Some(it) if !VIDEOS.split(' ').any(|video| video == it) => format!("*.{it}"),
-            None if !has_signature(&file) => "without an extension".to_owned(),
-            _ => {
-                let (name, problem) = (name.to_owned(), None);
-                return self.sources.push(Source {
-                    file,
-                    name,
-                    problem,
-                });
-            }
+        let Some(kind) = other_kind(&file, name) else {
+            return self.sources.push(Source {
+                file,
+                name: name.to_owned(),
+                problem: None,
+            });
         };
-        *self.others.entry(kind).or_default() += 1;
+        let path = self.path_as_named(&file);
+        let other = Other {
+            file,
+            kind: Some(kind),
+            is_excluded: false,
+        };
+        self.others.insert(path, other);
+    }
+}
+
+/// Returns how the notes name a file, unless it is a film.
+fn other_kind(file: &File, name: &Path) -> Option<String> {
+    let file_name = name.file_name().unwrap_or_default();
+    if file_name.as_encoded_bytes().starts_with(b"._") {
+        return Some("._*".to_owned());
+    }
+    match extension(name) {
+        Some(end) if !VIDEOS.split(' ').any(|video| video == end) => Some(format!("*.{end}")),
+        None if !has_signature(file) => Some("without an extension".to_owned()),
+        _ => None,
     }
 }
 

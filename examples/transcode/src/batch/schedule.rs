@@ -50,6 +50,7 @@ impl Batch<'_> {
                 self.turns.begin(task.at, task.download_bytes());
                 running.push(async move {
                     let outcome = self.transcode(engine, task).await;
+                    self.update_sidecars(task.at..task.at + 1).await;
                     self.turns.end(task.at);
                     outcome
                 });

@@ -103,6 +103,10 @@ impl Screen {
         ));
     }
 
+    pub(super) fn row(&self, at: usize) -> Row {
+        self.films.borrow().rows[at].clone()
+    }
+
     pub(super) fn has_failed(&self, at: usize) -> bool {
         self.films.borrow().rows[at].has_failed()
     }

@@ -195,6 +195,18 @@ pub(super) fn text(tally: &Tally, options: &Options, typed: &Command) -> String 
     format!("\n{}", paragraphs.join("\n\n"))
 }
 
+/// Returns the last line of a dry run.
+pub(super) fn forecast(tally: &Tally, excluded: usize) -> String {
+    match excluded {
+        0 => tally.forecast(),
+        films => format!(
+            "{}, {} excluded",
+            tally.forecast(),
+            count(films as u64, "film")
+        ),
+    }
+}
+
 fn losses(rows: &[Row]) -> Option<String> {
     let line = |(lost, films): (Property, u64)| {
         format!("\n  {}: {}", lost.description(), count(films, "film"))
