@@ -4,7 +4,7 @@
 //! The command finds the films (`scan`), names their results (`names`, `earlier`), and decides which need work (`decide`). Each of those
 //! becomes one run (`film`) on a cluster or in this process (`engine`), and is delivered to the `output`. The `schedule` starts
 //! films as `admission` allows, and they take `turns` at the steps that load the client. `sidecars` copies the files that
-//! belong to a film.
+//! belong to a film, and `pictures` takes those of the report.
 
 mod admission;
 mod command;
@@ -17,6 +17,7 @@ mod local;
 mod names;
 mod options;
 mod output;
+mod pictures;
 mod record;
 mod renew;
 mod sameness;
@@ -36,7 +37,7 @@ use crate::demo::Verdict;
 use crate::ffmpeg::{self, Failure, Tools};
 use crate::film::recipe;
 use crate::film::settings::Settings;
-use crate::say::progress_log::ProgressLog;
+use crate::say::progress_log::{self, ProgressLog};
 use crate::{report, say};
 use command::Command;
 use decide::Task;
@@ -145,7 +146,9 @@ async fn run_batch(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> 
     }
     say::line(summary::text(&tally, options, &Command::of_user()));
     if let Some(file) = report {
-        report::batch::write(&tally, &batch.settings, file)?;
+        progress_log::set("writing the report");
+        let pictures = Box::pin(batch.pictures(&found, &tally.rows, file)).await;
+        report::batch::write(&tally, &batch.settings, &pictures, file)?;
     }
     worked?;
     if tally.rows.iter().any(Row::has_failed) || sidecars.is_some_and(|counts| counts.failed > 0) {

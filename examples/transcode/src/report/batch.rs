@@ -1,4 +1,7 @@
-//! The report of a batch, as one HTML file without scripts or links.
+//! The report of a batch, as one HTML file without links. Its only script sorts the results and enlarges their pictures.
+
+pub(crate) mod pictures;
+mod results;
 
 use super::html::{SIGNATURE, cards, page, section, table};
 use crate::batch::summary;
@@ -6,9 +9,11 @@ use crate::batch::tally::{Row, State, Tally, Totals};
 use crate::destination::check_report;
 use crate::film::cause;
 use crate::film::settings::Settings;
-use crate::say::{clock, duration, escape, size};
+use crate::say::{duration, escape, size};
 use anyhow::{Context as _, ensure};
+use pictures::Pair;
 use quorate_core::text::count;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 const UNTOUCHED: &str = "Their sources and earlier results are untouched.";
@@ -25,7 +30,13 @@ pub(crate) fn check(file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) fn write(tally: &Tally, settings: &Settings, file: &Path) -> anyhow::Result<()> {
+/// `pictures` are those of some rows, by their numbers.
+pub(crate) fn write(
+    tally: &Tally,
+    settings: &Settings,
+    pictures: &BTreeMap<usize, Pair>,
+    file: &Path,
+) -> anyhow::Result<()> {
     check(file)?;
     let (rows, all) = (&tally.rows, Totals::of(&tally.rows));
     let title = count(rows.len() as u64, "film");
@@ -64,7 +75,7 @@ pub(crate) fn write(tally: &Tally, settings: &Settings, file: &Path) -> anyhow::
         failures(rows),
         unfinished(rows),
         losses(rows),
-        results(rows),
+        results::section(rows, pictures),
     ];
     std::fs::write(file, page(&title, &body, ""))
         .with_context(|| format!("cannot write {}", file.display()))
@@ -112,53 +123,6 @@ fn losses(rows: &[Row]) -> String {
     let rows = counts.map(|(lost, films)| vec![escape(lost.description()), films.to_string()]);
     let text = "Only the sources have this. The list of the results names it for each film.";
     listing("Left out", text, &["What", "Films"], rows.collect())
-}
-
-fn results(rows: &[Row]) -> String {
-    let rows = rows.iter().filter_map(|row| {
-        let facts = row.facts()?;
-        let notes = String::from_iter(
-            facts
-                .notes
-                .iter()
-                .map(|it| format!("<br><b>{}</b>", escape(it))),
-        );
-        let when = match row.state {
-            State::Unchanged(_) => "<br>in an earlier run",
-            _ => "",
-        };
-        let figures = [
-            clock(facts.length_s),
-            size(row.bytes),
-            format!(
-                "{} ({:.0}%)",
-                size(facts.bytes),
-                100.0 * facts.bytes as f64 / row.bytes as f64
-            ),
-            facts
-                .ssim
-                .map_or("not measured".to_owned(), |it| format!("{it:.4}")),
-            format!("all {} passed{when}", facts.checks),
-        ];
-        let name = format!(
-            r#"<span class="long">{}<br><small>→ {}{notes}</small></span>"#,
-            escape(&row.source),
-            escape(&row.result)
-        );
-        let figures = figures.map(|it| it.replace(' ', "&nbsp;"));
-        Some(Vec::from_iter(
-            [name, escape(&facts.renditions)].into_iter().chain(figures),
-        ))
-    });
-    let head = [
-        "Film", "Picture", "Length", "Source", "Result", "SSIM", "Checks",
-    ];
-    listing(
-        "Results",
-        "The checks have decoded each result, and compared its frames, times, sound, subtitles and tags with its source.",
-        &head,
-        rows.collect(),
-    )
 }
 
 fn listing(heading: &str, text: &str, head: &[&str], rows: Vec<Vec<String>>) -> String {
