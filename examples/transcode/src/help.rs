@@ -5,7 +5,16 @@ use quorate_core::runtime::help::Page;
 use quorate_core::runtime::settings::Topic;
 
 /// The options of the encoder that only matter for a result that is kept.
-const RESULT_ONLY: &[&str] = &["audio", "subtitles", "drop", "audio-kbps", "accept-damage"];
+const RESULT_ONLY: &[&str] = &[
+    "audio",
+    "subtitles",
+    "drop",
+    "audio-kbps",
+    "accept-damage",
+    "audio-codec",
+    "copy-same-codec",
+    "only-if-smaller",
+];
 
 /// Returns all pages.
 pub fn pages() -> Vec<Page> {

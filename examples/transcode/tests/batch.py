@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import batch_companions
+import batch_copies
 import batch_library
 import batch_upgrade
 from batch_fixture import ROOT, Case, Command, open_bucket, open_case, packets, until
@@ -501,11 +502,11 @@ def pipeline(case: Case) -> None:
     assert frames == [it.rate * it.seconds for it in films], f"{case.results()} have {frames} frames"
 
 
-QUICK = [folder, refusals, dry_run, foreign_file, batch_upgrade.upgrade, *batch_companions.QUICK]
+QUICK = [folder, refusals, dry_run, foreign_file, batch_upgrade.upgrade, *batch_companions.QUICK, batch_copies.save_space]
 ALL = [*QUICK, late_foreign_file, ctrl_c, space, skips, edited_result, other_source, ladder, failed_check, damage]
 ALL += [obstacle, refused_space, full_disk, missing_encoder]
 ALL += [changing_source, report, one_film, lock, terminal, cluster, demand, at_once, from_bucket, to_bucket, pipeline]
-ALL += [*batch_library.ALL, *batch_companions.OTHERS, batch_upgrade.upgrade_years_later]
+ALL += [*batch_library.ALL, *batch_companions.OTHERS, *batch_copies.ALL, batch_upgrade.upgrade_years_later]
 
 
 def main() -> None:

@@ -35,8 +35,8 @@ pub use options::Options;
 
 use crate::demo::Verdict;
 use crate::ffmpeg::{self, Failure, Tools};
-use crate::film::recipe;
 use crate::film::settings::Settings;
+use crate::film::{recipe, tone_map};
 use crate::say::progress_log::{self, ProgressLog};
 use crate::{report, say};
 use command::Command;
@@ -69,6 +69,10 @@ pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     options.log_problems()?;
     if options.local {
         ffmpeg::check_encoder(tools, options.one.task.settings.codec.encoder())?;
+    }
+    if options.one.task.settings.tracks.sdr {
+        // The checks need them on this host too.
+        ffmpeg::filters::check(tools, &tone_map::NEEDED_FILTERS, "--sdr")?;
     }
     let _log = ProgressLog::start("looking at the input");
     if options.is_batch() {

@@ -1,5 +1,6 @@
 //! Calls ffmpeg and ffprobe. It does not use the queue.
 
+pub(crate) mod filters;
 pub(crate) mod frame_log;
 pub(crate) mod packets;
 pub mod probe;

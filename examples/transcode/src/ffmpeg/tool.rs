@@ -375,6 +375,7 @@ fn blames_machine(said: &str) -> bool {
         "is not connected",
         "timed out",
         "Unknown encoder",
+        "No such filter",
         "Unrecognized option",
         // A signal arrived while ffmpeg opened its files, or several signals arrived.
         "Immediate exit requested",

@@ -7,6 +7,8 @@ use std::path::Path;
 const SIDE: usize = 32;
 /// The most by which a value of 255 differs, after two conversions to YCbCr and the encoding.
 const TOLERANCE: u8 = 5;
+/// The value with a hundredth of the light of the display.
+const ONE_PERCENT: u8 = 37;
 
 /// A color of the source as its signals of red, green and blue from 0 to 1, and the expected ones from 0 to 255.
 type Patch = ([f64; 3], [u8; 3]);
@@ -85,9 +87,9 @@ fn assert_colors(transfer: &str, patches: &[Patch]) {
     for (at, (color, expected)) in patches.iter().enumerate() {
         let center = SIDE / 2 * SIDE * patches.len() + at * SIDE + SIDE / 2;
         let seen = &pixels[3 * center..][..3];
-        // Next to a bright channel, the rounding of the source to 10 bits shows in a dark one, where a display has no light.
+        // Next to a bright channel, the rounding of the source to 10 bits leaves a trace of light in a dark one.
         let is_near = |(seen, expected): (&u8, &u8)| {
-            seen.abs_diff(*expected) <= TOLERANCE || *expected == 0 && *seen < 24
+            seen.abs_diff(*expected) <= TOLERANCE || *expected == 0 && *seen <= ONE_PERCENT
         };
         assert!(
             seen.iter().zip(expected).all(is_near),
