@@ -5,9 +5,11 @@
 //! |---|---|
 //! | 0 | done: the files are in `WORK_OUTPUT_DIR` |
 //! | 65 | the input cannot be transcoded: the job becomes a dead letter |
-//! | 75 | this host cannot run any item, for example without ffmpeg |
+//! | 75 | this host cannot run the item, for example without ffmpeg or the encoder |
 //! | 1 | another failure of this host: another attempt may succeed |
 
+#[doc(hidden)]
+pub mod ability;
 mod package;
 pub(crate) mod payload;
 mod split;

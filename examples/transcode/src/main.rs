@@ -3,7 +3,10 @@
 #![allow(clippy::print_stderr, reason = "a command")]
 
 use anyhow::{Context as _, bail};
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{
+    ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum as _,
+};
 use quorate_core::runtime::help;
 use quorate_core::signals::EndSignals;
 use std::ffi::OsString;
@@ -12,7 +15,8 @@ use std::process::ExitCode;
 use transcode::demo::{self, Verdict, bench_batch, family, scale};
 use transcode::ffmpeg::{Failure, Tools, Unavailable, tether, tethered_tools, tool};
 use transcode::film::tracks::Selection;
-use transcode::film::{test_film, verify};
+use transcode::film::{encoder, test_film, verify};
+use transcode::item::ability;
 use transcode::job::start::find_film;
 use transcode::{batch, destination, item, report, say};
 
@@ -52,7 +56,12 @@ enum Command {
     /// Do one job of a queue; `quorate work` calls this on each worker
     #[command(after_help = "Example:
   quorate work transcode --slots 4 --progress-total /frames -- transcode item")]
-    Item,
+    Item {
+        /// Accept this --encoder-option from everyone who can start a film, although it may name a file or a library; `all`
+        /// accepts every key
+        #[arg(long, value_name = "KEY", value_delimiter = ',', env = encoder::ALLOW_VARIABLE)]
+        allow_encoder_option: Vec<String>,
+    },
     /// Create the test film, which flashes and beeps once a second
     #[command(after_help = "Example:
   transcode test-film test.mp4 --seconds 10")]
@@ -101,8 +110,7 @@ fn main() -> ExitCode {
     // If a program with a worker agent uses this binary, the agent supervises its commands with it.
     quorate_runner::init();
     let outcome = scale::stand_in::act().unwrap_or_else(|| {
-        let matches = help::parse_or_exit(Cli::command, transcode::help::pages);
-        let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        let cli = Cli::from_arg_matches(&parse_arguments()).unwrap_or_else(|error| error.exit());
         execute(cli.command)
     });
     match outcome {
@@ -118,6 +126,27 @@ fn main() -> ExitCode {
     }
 }
 
+/// Parses the command line. With `--encoder`, the default of `--codec` is the codec of that encoder.
+fn parse_arguments() -> ArgMatches {
+    let matches = help::parse_or_exit(Cli::command, transcode::help::pages);
+    let Some((name, codec)) = implied_codec(&matches) else {
+        return matches;
+    };
+    let with_default =
+        |command: clap::Command| command.mut_arg("codec", |arg| arg.default_value(&codec));
+    let definition = || Cli::command().mut_subcommand(name, with_default);
+    help::parse_or_exit(definition, transcode::help::pages)
+}
+
+/// Returns the command and the codec of its encoder, if it has `--encoder` but not `--codec`.
+fn implied_codec(matches: &ArgMatches) -> Option<(&str, String)> {
+    let (name, options) = matches.subcommand()?;
+    let encoder = options.try_get_one::<String>("encoder").ok()??;
+    let codec = encoder::codec_of(encoder).ok()?.to_possible_value()?;
+    let is_default = options.value_source("codec") == Some(ValueSource::DefaultValue);
+    is_default.then(|| (name, codec.get_name().to_owned()))
+}
+
 fn execute(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Tether { parent, program } => Err(tether::become_program(parent, &program)),
@@ -125,7 +154,9 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
         Command::Work(worker) => worker.run().map(|()| ExitCode::SUCCESS),
         #[cfg(feature = "inspect")]
         Command::Inspection(command) => command.execute(),
-        Command::Item => Ok(do_item()),
+        Command::Item {
+            allow_encoder_option,
+        } => Ok(do_item(&allow_encoder_option)),
         Command::TestFilm { output, seconds } => with_tools(|tools| {
             let output = tool::absolute(&output)?;
             if output.exists() {
@@ -160,7 +191,7 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the command of the worker. The queue records its last line on standard error as the reason of a failure.
-fn do_item() -> ExitCode {
+fn do_item(allowed_options: &[String]) -> ExitCode {
     // Encoding uses all cores, so it gets a lower priority than a queue on the same host.
     let _best_effort = rustix::process::nice(NICE);
     let setup = Tools::locate()
@@ -172,12 +203,20 @@ fn do_item() -> ExitCode {
             return ExitCode::from(item::EXIT_TRY_LATER);
         }
     };
+    if let Some(obstacle) = ability::obstacle(&tools, &contract, allowed_options) {
+        eprintln!("{obstacle}");
+        return ExitCode::from(item::EXIT_TRY_LATER);
+    }
     match item::run(&tools, &contract) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             // The version is only checked now, because ffmpeg takes long to start.
             if let Err(too_old) = tools.version() {
                 eprintln!("{too_old}");
+                return ExitCode::from(item::EXIT_TRY_LATER);
+            }
+            if let Some(obstacle) = ability::obstacle_in(&failure, &tools, &contract) {
+                eprintln!("{obstacle}");
                 return ExitCode::from(item::EXIT_TRY_LATER);
             }
             eprintln!("{failure}");

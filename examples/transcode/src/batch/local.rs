@@ -6,6 +6,7 @@
 use super::file::{from_here, short_hash, shown};
 use super::space::{Room, Space, unless_full};
 use crate::ffmpeg::tether;
+use crate::film::encoder::{ALLOW_ALL, ALLOW_VARIABLE};
 use crate::job::start::{self, Film};
 use anyhow::{Context as _, anyhow};
 use quorate_core::text::count;
@@ -159,7 +160,9 @@ impl Local {
         let path = std::env::join_paths(std::env::split_paths(&path).flat_map(std::path::absolute))
             .unwrap_or(path);
         let own = [("PATH".into(), path), ("TMPDIR".into(), temporary.into())];
-        Ok(inherited.chain(own).collect())
+        // The user is the operator of this worker.
+        let allowed = (ALLOW_VARIABLE.into(), ALLOW_ALL.into());
+        Ok(inherited.chain(own).chain([allowed]).collect())
     }
 
     /// See [`Space::reserve`].

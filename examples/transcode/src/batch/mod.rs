@@ -36,7 +36,7 @@ pub use options::Options;
 use crate::demo::Verdict;
 use crate::ffmpeg::{self, Failure, Tools};
 use crate::film::settings::Settings;
-use crate::film::{recipe, tone_map};
+use crate::film::{encoder, recipe, tone_map};
 use crate::say::progress_log::{self, ProgressLog};
 use crate::{report, say};
 use command::Command;
@@ -68,7 +68,7 @@ struct Batch<'a> {
 pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     options.log_problems()?;
     if options.local {
-        ffmpeg::check_encoder(tools, options.one.task.settings.codec.encoder())?;
+        encoder::check_local(tools, &options.one.task.settings)?;
     }
     if options.one.task.settings.tracks.sdr {
         // The checks need them on this host too.

@@ -147,6 +147,7 @@ fn stated(settings: &Settings) -> Settings {
     Settings {
         threads: 0,
         measure: false,
+        encoder: settings.encoder.normalized(settings.codec),
         ..settings.clone()
     }
 }

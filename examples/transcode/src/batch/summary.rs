@@ -85,6 +85,8 @@ fn advised_command(cause: Cause, group: &Group<'_>, options: &Options, typed: Co
             let others = typed
                 .without("--codec")
                 .without("--crf")
+                .without("--encoder")
+                .without("--encoder-option")
                 .without("--output")
                 .without("-o");
             let directory = command::argument(&output.join("h264/"));

@@ -199,6 +199,11 @@ impl Appearance {
         matches!(self.transfer.as_deref(), Some("smpte2084" | "arib-std-b67"))
     }
 
+    /// Whether a result must have the static metadata of HDR10.
+    pub(crate) fn keeps_hdr_metadata(&self) -> bool {
+        (self.hdr.display.is_some() || self.hdr.light.is_some()) && !self.is_tone_mapped
+    }
+
     /// The first filter for decoded pictures. They get the matrix of the stream, which a result states too: the decoders of
     /// VP8 and JPEG report their default even if the container states another.
     pub(crate) fn input_filter(&self) -> String {

@@ -1,11 +1,14 @@
-//! The options of the four encoders.
+//! The options of the usual encoders of the four codecs. `encoder` has those of the others.
 //!
 //! A film stores the configuration of its decoder only once. The options therefore keep it the same in all chunks, even
 //! in those that are encoded with a higher quality.
 
 use super::appearance::Hdr;
-use super::ladder::Rendition;
+use super::encoder::arguments::{Arguments, add_named};
+use super::ladder::{Rendition, Rung};
+use super::ratio::Ratio;
 use super::recipe::Recipe;
+use super::settings::Settings;
 use serde::{Deserialize, Serialize};
 use std::process::Command;
 
@@ -29,7 +32,7 @@ const VP9_SPEEDS: [u32; 10] = [5, 5, 4, 4, 3, 2, 1, 1, 0, 0];
 /// The time between two key frames of a stream, at which a player can change the rendition.
 const GROUP_S: f64 = 2.0;
 /// The peak bit rate of two passes, as a multiple of the average.
-const PEAK: u32 = 2;
+pub(super) const PEAK: u32 = 2;
 
 /// A video codec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -50,7 +53,7 @@ pub enum Codec {
 pub enum Rate {
     /// Constant quality with this CRF.
     Quality(u32),
-    /// Two passes with this average in kbit/s.
+    /// This average in kbit/s, with two passes if the encoder has them.
     Average(u32),
 }
 
@@ -97,21 +100,30 @@ impl Codec {
 /// Returns the rate control for a rendition. `boost` raises the quality in steps of the CRF of x264, six of which double
 /// the bit rate.
 pub fn rate(recipe: &Recipe, rendition: &Rendition, boost: u32) -> Rate {
-    let (codec, crf) = (recipe.settings.codec, recipe.settings.crf);
-    // ffmpeg has no second pass for SVT-AV1. To the first pass of libvpx, it states one tick as the duration of a frame.
-    let is_single = codec == Codec::Av1 || codec == Codec::Vp9 && recipe.constant_rate.is_none();
-    if let (Some(kbps), None, false) = (rendition.rung.kbps, crf, is_single) {
-        let factor = (f64::from(boost) / 6.0).exp2().min(PEAK.into());
-        return Rate::Average((f64::from(kbps) * factor) as u32);
+    let is_constant = recipe.constant_rate.is_some();
+    Rate::of(&recipe.settings, rendition.rung, is_constant, boost)
+}
+
+impl Rate {
+    /// Like [`rate`], for a film whose frame rate `is_constant` or not.
+    pub(super) fn of(settings: &Settings, rung: Rung, is_constant: bool, boost: u32) -> Self {
+        let codec = settings.codec;
+        // ffmpeg has no second pass for SVT-AV1. To the first pass of libvpx, it states one tick as the duration of a frame.
+        let lacks_average = settings.encoder.is_usual(codec)
+            && (codec == Codec::Av1 || codec == Codec::Vp9 && !is_constant);
+        if let (Some(kbps), None, false) = (rung.kbps, settings.crf, lacks_average) {
+            let factor = (f64::from(boost) / 6.0).exp2().min(PEAK.into());
+            return Self::Average((f64::from(kbps) * factor) as u32);
+        }
+        let crf = settings.crf.unwrap_or(codec.crf().0);
+        let (steps, least) = match codec {
+            // At 0, x264 is lossless and uses another profile.
+            Codec::H264 | Codec::Hevc => (boost, crf.min(1)),
+            // At 0, ffmpeg uses the default of SVT-AV1.
+            Codec::Av1 | Codec::Vp9 => (boost.saturating_mul(2), 1),
+        };
+        Self::Quality(crf.saturating_sub(steps).max(least))
     }
-    let crf = crf.unwrap_or(codec.crf().0);
-    let (steps, least) = match codec {
-        // At 0, x264 is lossless and uses another profile.
-        Codec::H264 | Codec::Hevc => (boost, crf.min(1)),
-        // At 0, ffmpeg uses the default of SVT-AV1.
-        Codec::Av1 | Codec::Vp9 => (boost.saturating_mul(2), 1),
-    };
-    Rate::Quality(crf.saturating_sub(steps).max(least))
 }
 
 /// Adds the options of the encoder to one output. `pass` is 1 or 2, and only counts for [`Rate::Average`]. The first pass
@@ -123,25 +135,88 @@ pub fn configure(
     rate: Rate,
     pass: u32,
 ) {
-    let settings = &recipe.settings;
-    let (codec, threads, name) = (settings.codec, settings.threads, rendition.name());
-    let speed = PRESETS.iter().position(|it| *it == settings.preset);
-    let speed = speed.unwrap_or_default();
-    let fps = recipe.frame_rate();
-    let hdr = &recipe.video.appearance.hdr;
-    let is_stream = settings.package().is_stream();
-    let mut option = |name: &str, value: &dyn ToString| {
-        command.args([name, &value.to_string()]);
+    let encoding = Encoding {
+        settings: &recipe.settings,
+        rendition,
+        fps: recipe.frame_rate(),
+        hdr: &recipe.video.appearance.hdr,
+        is_deep: recipe.is_deep(),
+        rate,
+        pass,
     };
+    encoding.configure(command);
+}
+
+/// Everything that decides the options of the encoder for one output.
+pub(crate) struct Encoding<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) rendition: &'a Rendition,
+    pub(super) fps: Ratio,
+    pub(super) hdr: &'a Hdr,
+    pub(super) is_deep: bool,
+    pub(super) rate: Rate,
+    pub(super) pass: u32,
+}
+
+impl Encoding<'_> {
+    /// See [`configure`].
+    pub(super) fn configure(&self, command: &mut Command) {
+        command.args(self.arguments().into_words());
+        if self.settings.codec == Codec::Av1 {
+            // Only errors.
+            command.env("SVT_LOG", "1");
+        }
+    }
+
+    pub(super) fn arguments(&self) -> Arguments {
+        let settings = self.settings;
+        let mut arguments = Arguments::default();
+        arguments.add("-threads", &settings.threads);
+        if settings.package().is_stream() {
+            // Key frames are at the same times in all renditions.
+            let group = (self.fps.value() * GROUP_S).ceil();
+            arguments.add("-g", &group);
+            arguments.add("-keyint_min", &group);
+        }
+        if settings.encoder.is_usual(settings.codec) {
+            add_usual(&mut arguments, self);
+        } else {
+            add_named(&mut arguments, self);
+        }
+        for option in &settings.encoder.options {
+            arguments.apply(option);
+        }
+        arguments
+    }
+
+    /// Returns the position of the preset in [`PRESETS`].
+    pub(super) fn speed(&self) -> usize {
+        let position = PRESETS
+            .iter()
+            .position(|name| *name == self.settings.preset);
+        position.unwrap_or_default()
+    }
+}
+
+/// Adds the options of the usual encoder of the codec.
+fn add_usual(arguments: &mut Arguments, encoding: &Encoding<'_>) {
+    let Encoding {
+        settings,
+        rendition,
+        fps,
+        hdr,
+        rate,
+        pass,
+        ..
+    } = *encoding;
+    let codec = settings.codec;
+    let threads = settings.threads;
+    let name = rendition.name();
+    let speed = encoding.speed();
+    let is_stream = settings.package().is_stream();
+    let mut option = |name: &str, value: &dyn ToString| arguments.add(name, value);
     // The parameters that ffmpeg passes on to the library.
     let mut own = Vec::new();
-    option("-threads", &threads);
-    if is_stream {
-        // Key frames are at the same times in all renditions.
-        let group = (fps.value() * GROUP_S).ceil();
-        option("-g", &group);
-        option("-keyint_min", &group);
-    }
     let mut limit = rendition.rung.kbps.map(u64::from);
     match rate {
         Rate::Quality(crf) => option("-crf", &crf),
@@ -185,8 +260,6 @@ pub fn configure(
             own.extend(hdr_parameters(hdr, names, false));
             option("-preset", &AV1_SPEEDS[speed]);
             option("-svtav1-params", &own.join(":"));
-            // Only errors.
-            command.env("SVT_LOG", "1");
         }
         Codec::Vp9 => {
             match (rate, limit) {

@@ -1,6 +1,7 @@
 //! Encodes one chunk in all renditions, or one audio track.
 
 mod check;
+mod key_frames;
 mod sound;
 mod units;
 
@@ -124,6 +125,7 @@ pub fn checked_chunk(
         });
         pending = again.collect();
     }
+    key_frames::check(tools, recipe, dir)?;
     let verdict = tap.map(|tap| encoder.check(&tap, dir)).transpose()?;
     Ok((results, verdict.flatten()))
 }
@@ -181,7 +183,9 @@ impl Encoder<'_> {
     ) -> Result<usize, Failure> {
         let mut errors = 0;
         let statistics = tool::scratch()?;
-        let has_two = (outputs.iter()).any(|(_, rate)| matches!(rate, Rate::Average(_)));
+        let settings = &self.recipe.settings;
+        let has_average = (outputs.iter()).any(|(_, rate)| matches!(rate, Rate::Average(_)));
+        let has_two = has_average && settings.encoder.has_two_passes(settings.codec);
         for pass in if has_two { 1..=2 } else { 2..=2 } {
             let mut command = self.decode(decoder_options);
             command.current_dir(statistics.path());
@@ -202,9 +206,26 @@ impl Encoder<'_> {
             if pass == 2 {
                 more(&mut command);
             }
-            errors += count_errors(command, self.recipe.from_packets)?;
+            let counted = count_errors(command, self.recipe.from_packets);
+            errors += counted.map_err(|failure| self.blame_encoder(failure))?;
         }
         Ok(errors)
+    }
+
+    /// Turns an error of another encoder than the usual one into a failure of this host. A GPU can run out of sessions or
+    /// memory, and the film must not be recorded as unreadable for that.
+    fn blame_encoder(&self, failure: Failure) -> Failure {
+        let settings = &self.recipe.settings;
+        let name = settings.encoder.name(settings.codec);
+        match failure {
+            Failure::Unreadable(said)
+                if !settings.encoder.is_usual(settings.codec)
+                    && said.contains(&format!("[{name}]")) =>
+            {
+                Failure::Machine(said)
+            }
+            other => other,
+        }
     }
 
     fn measure(&self, outputs: &[(&Rendition, Rate)], dir: &Path) -> Result<Vec<Quality>, Failure> {

@@ -85,7 +85,8 @@ pub fn renditions(video: &Video, settings: &Settings) -> Vec<Rendition> {
         (Rung { lines, kbps }, 1.0)
     });
     // Browsers do not deinterlace, and only x264 encodes fields.
-    let has_fields = settings.codec == Codec::H264 && !settings.package().is_stream();
+    let is_x264 = settings.codec == Codec::H264 && settings.encoder.is_usual(settings.codec);
+    let has_fields = is_x264 && !settings.package().is_stream();
     let scaled = fitting.iter().map(|rung| (*rung, factor(rung)));
     let rendition = |(rung, factor): (Rung, f64)| {
         let even = |side: u32| ((f64::from(side) * factor / 2.0).round() as u32).max(1) * 2;

@@ -4,6 +4,7 @@ use super::appearance::Hdr;
 use super::cause::{self, Cause};
 use super::codec::Codec;
 use super::copy;
+use super::encoder;
 use super::ladder::{self, RUNGS_MAX, Rendition};
 use super::losses;
 use super::plan::Plan;
@@ -48,6 +49,7 @@ impl Recipe {
     /// Returns the parameters of a planned film. Fails like [`check`].
     pub fn new(plan: &Plan, settings: &Settings) -> Result<Self, Failure> {
         check(&plan.streams, settings)?;
+        encoder::check_frame_rate(plan.constant_rate.is_some(), settings)?;
         Ok(Self::unchecked(plan, settings))
     }
 
@@ -134,7 +136,7 @@ pub(crate) fn check_settings(settings: &Settings) -> Result<(), Failure> {
     if settings.crf.is_some_and(|crf| crf > crf_max) {
         return refuse(format!("the highest --crf of {name} is {crf_max}"));
     }
-    Ok(())
+    encoder::check_settings(settings)
 }
 
 /// Fails with advice if the settings contradict each other, if the result would look wrong, or if it would lose a property
@@ -143,6 +145,7 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
     check_settings(settings)?;
     check_appearance(streams)?;
     check_codec(&streams.video, settings)?;
+    encoder::check_film(streams, settings)?;
     check_losses(losses::with_settings(streams, settings), settings)
 }
 
@@ -217,9 +220,7 @@ fn check_codec(video: &Video, settings: &Settings) -> Result<(), Failure> {
             small.width, small.height
         )));
     }
-    let hdr = &video.appearance.hdr;
-    let has_metadata = hdr.display.is_some() || hdr.light.is_some();
-    if settings.codec == Codec::Vp9 && has_metadata && !video.appearance.is_tone_mapped {
+    if settings.codec == Codec::Vp9 && video.appearance.keeps_hdr_metadata() {
         return Err(Cause::NeedsCodec.refusal(
             "VP9 cannot keep the HDR metadata of the film; use --codec hevc, av1 or h264",
         ));

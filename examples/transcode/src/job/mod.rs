@@ -2,6 +2,7 @@
 
 pub mod baseline;
 pub mod history;
+mod returns;
 pub mod start;
 pub mod watch;
 

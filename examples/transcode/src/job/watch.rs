@@ -1,6 +1,7 @@
 //! Waits for the end of a run, and fetches its files.
 
 use super::history;
+use super::returns::Returns;
 use super::start::Film;
 use crate::ffmpeg::Failure;
 use crate::film::summary::Summary;
@@ -81,13 +82,15 @@ impl Film {
         })
     }
 
-    /// Waits until the run is completed, and passes its progress to `on_progress`. Fails if no job completes for `patience`.
+    /// Waits until the run is completed, and passes its progress to `on_progress`. Fails if no job completes for `patience`,
+    /// or if no worker can use the encoder.
     pub async fn follow(
         &self,
         patience: Duration,
         mut on_progress: impl FnMut(FilmProgress),
     ) -> anyhow::Result<()> {
         let mut last = ((0, 0), Instant::now());
+        let mut returns = Returns::new();
         let mut view = self.run.view().await?;
         loop {
             let progress = self.progress_in(&view).await?;
@@ -97,6 +100,7 @@ impl Film {
             }
             if (progress.done, progress.jobs) != last.0 {
                 last = ((progress.done, progress.jobs), Instant::now());
+                returns.note_progress();
             } else if last.1.elapsed() > patience {
                 bail!(
                     "no job of the run {} was completed for {} s, and {} are running; increase --patience, or \
@@ -107,6 +111,8 @@ impl Film {
                     self.worker_advice
                 );
             }
+            // The future is large, and a batch has one of these loops for each film.
+            Box::pin(returns.look(self, &view)).await?;
             tokio::time::sleep(INTERVAL).await;
             let waited = tokio::time::timeout(2 * WAIT, self.run.next_change(&view, WAIT)).await;
             view = match waited {

@@ -5,6 +5,7 @@
 
 mod corpus;
 mod devices;
+mod encoders;
 mod endings;
 mod fixture;
 mod inspect;

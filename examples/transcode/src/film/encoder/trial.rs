@@ -1,0 +1,153 @@
+//! Finds out whether this host can use an encoder, by encoding one small picture.
+//!
+//! The list of ffmpeg does not show that: distributions build it with encoders for hardware that the host may lack. ffmpeg
+//! also continues after an option or a format of pixels that the encoder does not know, and only warns.
+
+use crate::ffmpeg::{self, Failure, Tools, Unavailable, tool};
+use crate::film::appearance::Hdr;
+use crate::film::codec::{Encoding, Rate};
+use crate::film::ladder::{Rendition, Rung};
+use crate::film::settings::Settings;
+
+/// The width and the height of the picture. Hardware refuses much smaller ones.
+const SIDE: u32 = 256;
+const FRAME_RATE: &str = "25/1";
+/// The words with which ffmpeg warns that it ignores a part of the command.
+const IGNORED: [&str; 5] = [
+    "has not been used for any stream",
+    "Error parsing option",
+    "Unknown option",
+    "Invalid value for",
+    "Incompatible pixel format",
+];
+
+/// The words with which ffmpeg begins a general text after the cause of a warning or an error.
+const GENERAL: [&str; 3] = [
+    ". The most likely reason",
+    "; Error initializing output stream",
+    "; [vost#",
+];
+
+/// The reason why a host cannot encode with some settings.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error(
+        "it does not know --encoder-option {option} as harmless; its operator can allow that with \
+         `transcode item --allow-encoder-option {key}`"
+    )]
+    NotAllowed { key: String, option: String },
+    #[error("its ffmpeg lacks the encoder {name}")]
+    Missing { name: String },
+    #[error("its ffmpeg cannot open the encoder {name}: {said}")]
+    Unusable { name: String, said: String },
+    #[error("its encoder {name} would ignore a setting: {said}")]
+    Ignored { name: String, said: String },
+}
+
+/// Encodes a picture with these settings, and with 10 bits if it `is_deep`. `allowed` are the keys of options that are accepted
+/// besides the harmless ones.
+pub(crate) fn try_out(
+    tools: &Tools,
+    settings: &Settings,
+    is_deep: bool,
+    allowed: &[String],
+) -> Result<(), Obstacle> {
+    let options = &settings.encoder.options;
+    if let Some(option) = options.iter().find(|option| !option.is_accepted(allowed)) {
+        return Err(Obstacle::NotAllowed {
+            key: option.key.clone(),
+            option: option.clone().into(),
+        });
+    }
+    let name = settings.encoder.name(settings.codec).to_owned();
+    match encode_picture(tools, settings, is_deep) {
+        Ok(warnings) => {
+            let is_ignored = |line: &&String| IGNORED.iter().any(|words| line.contains(words));
+            let said = warnings.iter().find(is_ignored).map(|line| cause_in(line));
+            said.map_or(Ok(()), |said| Err(Obstacle::Ignored { name, said }))
+        }
+        // The error can instead be about an option of the missing encoder.
+        Err(_) if ffmpeg::has_encoder(tools, &name) == Ok(false) => Err(Obstacle::Missing { name }),
+        Err(failure) => {
+            let said = cause_in(&failure.to_string());
+            Err(Obstacle::Unusable { name, said })
+        }
+    }
+}
+
+/// Returns the words of ffmpeg without the general ones that follow the cause.
+fn cause_in(said: &str) -> String {
+    let starts = GENERAL.iter().filter_map(|words| said.find(words));
+    said[..starts.min().unwrap_or(said.len())].to_owned()
+}
+
+/// Fails if the settings contradict the encoder, and with [`Unavailable`] if the worker of `--local` could not use it.
+pub(crate) fn check_local(tools: &Tools, settings: &Settings) -> anyhow::Result<()> {
+    if settings.encoder.is_plain(settings.codec) {
+        return ffmpeg::check_encoder(tools, settings.codec.encoder());
+    }
+    super::check_settings(settings)?;
+    let allowed = [super::ALLOW_ALL.to_owned()];
+    try_out(tools, settings, false, &allowed).map_err(|obstacle| {
+        Unavailable::new(format!(
+            "this host cannot encode with these options: {obstacle}"
+        ))
+        .into()
+    })
+}
+
+/// Returns the warnings of ffmpeg.
+fn encode_picture(
+    tools: &Tools,
+    settings: &Settings,
+    is_deep: bool,
+) -> Result<Vec<String>, Failure> {
+    let scratch = tool::scratch()?;
+    let bits = if is_deep { "10" } else { "" };
+    let picture = format!("color=s={SIDE}x{SIDE}:r={FRAME_RATE},format=yuv420p{bits}");
+    let mut command = tools.ffmpeg();
+    command.current_dir(scratch.path());
+    command.args([
+        "-v",
+        "warning",
+        "-f",
+        "lavfi",
+        "-i",
+        &picture,
+        "-frames:v",
+        "1",
+    ]);
+    with_encoding(settings, is_deep, |encoding| {
+        encoding.configure(&mut command);
+    });
+    command.args(["-f", "null", "-"]);
+    Ok(tool::lines(command, |_| {})?.first)
+}
+
+/// Calls a function with the encoding of the picture.
+pub(super) fn with_encoding<T>(
+    settings: &Settings,
+    is_deep: bool,
+    function: impl FnOnce(&Encoding<'_>) -> T,
+) -> T {
+    let rung = Rung {
+        lines: SIDE,
+        kbps: settings.ladder.first().and_then(|rung| rung.kbps),
+    };
+    let rendition = Rendition {
+        rung,
+        width: SIDE,
+        height: SIDE,
+        fields: None,
+    };
+    function(&Encoding {
+        settings,
+        rendition: &rendition,
+        fps: FRAME_RATE.parse().expect("it is a ratio"),
+        hdr: &Hdr::default(),
+        is_deep,
+        rate: Rate::of(settings, rung, true, 0),
+        // The second pass would need the statistics of the first.
+        pass: 1,
+    })
+}
