@@ -132,6 +132,9 @@ compat: compat-rust compat-programs ## check that all that the released versions
 upgrade-test: test-build-all ## build the released versions, and upgrade their clusters under load, roll back, activate, and run their clients; needs the git history
 	$(call NEEDS,python3 initdb)
 	tests/upgrade/run.py $(BIN)/quorate
+	$(USE_FFMPEG)
+	tests/upgrade/build-commit.sh d8b7fce8 $(TARGET)/upgrade --transcode
+	examples/transcode/tests/old_worker.py $(BIN)/transcode $(BIN)/quorate $(TARGET)/upgrade/d8b7fce8-transcode/bin/transcode
 
 deep-test: ## keep 1 GiB of jobs on nodes with 256 MiB, kill them and replace one; BINARIES=DIR uses existing programs
 	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-processes)

@@ -125,6 +125,7 @@ fn verify_command(options: &Options) -> Command {
     if !settings.tracks.drop.is_empty() {
         command = command.with(property::option(&settings.tracks.drop).split(' '));
     }
+    command = command.with(settings.tracks.sdr.then_some("--sdr"));
     command.with(settings.accept_damage.then_some("--accept-damage"))
 }
 

@@ -1,7 +1,7 @@
 //! The filters that convert HDR to BT.709.
 //!
 //! The signal becomes linear light in which the reference white of ITU-R BT.2408 is 1, gets the primaries of BT.709, and is
-//! encoded for a display of BT.1886. Light up to half of that white stays as it is, white gets 91% of the signal, and the
+//! encoded for a display of BT.1886. Light up to a fifth of that white stays as it is, white gets 87% of the signal, and the
 //! highlights share the rest. The mapping ignores the metadata of the film, so it is the same for each chunk and for the checks.
 //! It needs neither `zscale` nor `libplacebo`, which many builds of ffmpeg lack.
 
@@ -31,8 +31,8 @@ const INTO_RANGE: Shoulder = Shoulder {
 };
 /// Maps [`LIGHT_MAX`] to the white of the display.
 const INTO_DISPLAY: Shoulder = Shoulder {
-    knee: 0.5,
-    limit: 1.25,
+    knee: 0.2,
+    limit: 1.64,
 };
 
 /// Linear BT.2020 to BT.709 (BT.2407), as the rows of `colorchannelmixer` with a column for alpha.

@@ -103,13 +103,13 @@ fn assert_colors(transfer: &str, patches: &[Patch]) {
 #[test]
 #[ignore = "needs ffmpeg"]
 fn gray_white_and_the_primaries_get_their_values_in_bt709() {
-    const WHITE: u8 = 232;
+    const WHITE: u8 = 222;
     let patches = |white: f64, peak: f64, [red, green, blue]: [[u16; 3]; 3]| {
         [
             ([0.0; 3], [0; 3]),
             ([0.38; 3], [108; 3]),
             ([white; 3], [WHITE; 3]),
-            ([peak; 3], [254; 3]),
+            ([peak; 3], [252; 3]),
             (red.map(signal), [WHITE, 0, 0]),
             (green.map(signal), [0, WHITE, 0]),
             (blue.map(signal), [0, 0, WHITE]),

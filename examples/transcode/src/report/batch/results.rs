@@ -35,7 +35,7 @@ pub(super) fn section(rows: &[Row], pictures: &BTreeMap<usize, Pair>) -> String 
 }
 
 fn introduction(grown: usize, without_pictures: usize) -> String {
-    let mut text = "The checks have decoded each result, and compared its frames, times, sound, subtitles and tags with its source. \
+    let mut text = "The checks have compared the frames, times, sound, subtitles and tags of each result with its source. \
                     Click a heading to sort, or a picture to enlarge it."
         .to_owned();
     if without_pictures > 0 {
