@@ -78,6 +78,24 @@ def same_codec(case: Case) -> None:
     case.start("--copy-same-codec", "--crf=30", "--ladder=72p").ends(done=4)
 
 
+def parameters_in_packets(case: Case) -> None:
+    """Only a copy of HEVC whose header has the parameter sets is marked as such."""
+    hevc = "-c:v libx265 -x265-params log-level=none:repeat-headers=1"
+    case.film("in/usual.mp4", more=hevc)
+    bare = case.film("in/bare.mp4", more=hevc).path
+    content = bytearray(bare.read_bytes())
+    start = content.rindex(b"hvcC") - 4
+    (size,) = struct.unpack_from(">I", content, start)
+    # The box ends after its fields, the last of which counts the parameter sets. These become a box of free space.
+    struct.pack_into(">I", content, start, 31)
+    struct.pack_into(">BI4s", content, start + 30, 0, size - 31, b"free")
+    bare.write_bytes(content)
+    case.start("--codec=hevc", "--copy-same-codec").ends(done=2)
+    case.check_encoded()
+    tags = [probe(case.dir / f"out/{name}.mp4", "stream=codec_tag_string") for name in ("usual", "bare")]
+    assert tags == ["hvc1", "hev1"], tags
+
+
 def only_if_smaller(case: Case) -> None:
     """The option replaces results that have grown without encoding again, follows a renamed source, and can be taken back."""
     case.film("in/large.mp4")
@@ -170,4 +188,4 @@ def sdr(case: Case) -> None:
     assert not (case.dir / "new").exists()
 
 
-ALL = [same_codec, only_if_smaller, never_undone, audio_copy, one_copy, sdr]
+ALL = [same_codec, parameters_in_packets, only_if_smaller, never_undone, audio_copy, one_copy, sdr]

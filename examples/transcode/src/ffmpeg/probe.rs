@@ -425,6 +425,20 @@ pub fn channels(tools: &Tools, file: &Path) -> Result<u32, Failure> {
     channels.ok_or_else(|| Failure::unreadable("an encoded audio track has no channels"))
 }
 
+/// Returns the size of the data that configures the decoder of the picture.
+pub(crate) fn configuration_bytes(tools: &Tools, file: &Path) -> Result<usize, Failure> {
+    let mut command = tools.ffprobe();
+    command.args(["-select_streams", "V:0"]);
+    command
+        .args(["-show_entries", "stream=extradata_size"])
+        .arg(file);
+    let mut bytes = None;
+    tool::lines(command, |line| {
+        bytes = bytes.or(field(line, "extradata_size").and_then(|size| size.parse().ok()));
+    })?;
+    Ok(bytes.unwrap_or(0))
+}
+
 /// The value of `name` in a line of `key=value|section:key=value`.
 fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line.split('|')

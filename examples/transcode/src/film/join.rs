@@ -144,7 +144,7 @@ impl Joiner<'_> {
             for (name, _) in &inputs {
                 command.args(["-i", name]);
             }
-            self.copy_picture(&mut command);
+            self.copy_picture(&mut command)?;
             command.args(["-map_metadata", "1", "-map_chapters", "1"]);
             for ((_, kind), number) in inputs.iter().zip(2..) {
                 command.args(["-map", &format!("{number}:{kind}")]);
@@ -217,7 +217,7 @@ impl Joiner<'_> {
         for (rendition, chunks) in self.recipe.renditions.iter().zip(&parts.renditions) {
             for flags in [segments::CMAF, segments::CMAF_BRAND] {
                 let mut command = self.concatenate(&rendition.name(), chunks)?;
-                self.copy_picture(&mut command);
+                self.copy_picture(&mut command)?;
                 command.args(segments::options(true)).args(flags);
                 self.finish(command, whole)?;
                 if !mp4::has_negative_offsets(whole)? {
@@ -306,22 +306,29 @@ impl Joiner<'_> {
         command
     }
 
-    fn copy_picture(&self, command: &mut Command) {
+    fn copy_picture(&self, command: &mut Command) -> Result<(), Failure> {
         command.args(["-map", "0:V:0", "-c", "copy"]);
         let settings = &self.recipe.settings;
         if self.source.is_some() || settings.audio_codec == AudioCodec::Copy {
             command.args(ALL_CODECS).arg("-copyinkf:a");
         }
-        let is_hevc = if self.source.is_some() {
-            self.plan.streams.codec == "hevc"
-        } else {
+        if self.source.is_none() {
             command.args(["-bsf:v:0", &last_duration(self.plan)]);
-            settings.codec == Codec::Hevc
-        };
-        if is_hevc && settings.package() != Package::Mkv {
+        }
+        if settings.package() != Package::Mkv && self.fits_hvc1()? {
             // Devices of Apple do not play the default, hev1.
             command.args(["-tag:v:0", "hvc1"]);
         }
+        Ok(())
+    }
+
+    /// Whether the picture is HEVC with parameter sets in its header. Some sources have them only in their packets.
+    fn fits_hvc1(&self) -> Result<bool, Failure> {
+        let Some(source) = self.source else {
+            return Ok(self.recipe.settings.codec == Codec::Hevc);
+        };
+        Ok(self.plan.streams.codec == "hevc"
+            && probe::configuration_bytes(self.tools, source)? > mp4::HEVC_FIELDS_BYTES)
     }
 
     /// Writes a rendition to `output`, and counts its frames.

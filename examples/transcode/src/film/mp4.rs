@@ -25,7 +25,7 @@ const TABLE_BYTES_MAX: u64 = 256 << 20;
 /// The bytes of a visual sample entry before its boxes.
 const VISUAL_ENTRY_BYTES: usize = 78;
 /// The bytes of the configuration of HEVC before its arrays of parameter sets (ISO/IEC 14496-15).
-const HEVC_FIELDS_BYTES: usize = 23;
+pub(super) const HEVC_FIELDS_BYTES: usize = 23;
 /// The type of the box in which MP4 stores XMP.
 const XMP_UUID: u128 = 0xbe7a_cfcb_97a9_42e8_9c71_9994_91e3_afac;
 
