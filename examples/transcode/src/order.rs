@@ -274,7 +274,7 @@ impl Order {
     }
 
     fn copier(&self, staging: &Path) -> anyhow::Result<Copier> {
-        let settings = self.request.final_settings();
+        let settings = self.request.final_settings().for_copy();
         let form = self.source.extension().and_then(Package::of_extension);
         Ok(Copier {
             tools: self.tools.clone(),

@@ -73,7 +73,7 @@ pub struct Task {
 impl Task {
     /// Returns the settings for a result at this place.
     pub(crate) fn settings_for(&self, output: &Path) -> Settings {
-        let mut settings = self.settings.clone();
+        let mut settings = self.settings.clone().within_encoder();
         settings.measure = self.report.is_some();
         let is_matroska = (output.extension()).is_some_and(|it| it.eq_ignore_ascii_case("mkv"));
         settings.package = (settings.package).or(is_matroska.then_some(Package::Mkv));

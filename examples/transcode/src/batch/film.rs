@@ -73,7 +73,7 @@ impl Batch<'_> {
         let copier = Copier {
             tools: tools.clone(),
             source: source.clone(),
-            settings: self.settings.clone(),
+            settings: self.settings.for_copy(),
             staging: download.path().to_owned(),
             allows_file: self.allows_file_copy(task).await?,
         };

@@ -70,7 +70,7 @@ pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     if options.local {
         encoder::check_local(tools, &options.one.task.settings)?;
     }
-    if options.one.task.settings.tracks.sdr {
+    if options.settings().tracks.becomes_sdr() {
         // The checks need them on this host too.
         ffmpeg::filters::check(tools, &tone_map::NEEDED_FILTERS, "--sdr")?;
     }

@@ -107,7 +107,7 @@ impl Options {
     pub(super) fn settings(&self) -> Settings {
         Settings {
             measure: self.one.task.report.is_some(),
-            ..self.one.task.settings.clone()
+            ..self.one.task.settings.clone().within_encoder()
         }
     }
 

@@ -112,7 +112,7 @@ fn advised_command(cause: Cause, group: &Group<'_>, options: &Options, typed: Co
 
 /// Returns `transcode verify` with the options of the batch that it needs.
 fn verify_command(options: &Options) -> Command {
-    let settings = &options.one.task.settings;
+    let settings = options.settings();
     let mut command = Command::new(["transcode", "verify"]);
     for (option, choice) in [
         ("--audio", &settings.tracks.audio),
@@ -125,7 +125,7 @@ fn verify_command(options: &Options) -> Command {
     if !settings.tracks.drop.is_empty() {
         command = command.with(property::option(&settings.tracks.drop).split(' '));
     }
-    command = command.with(settings.tracks.sdr.then_some("--sdr"));
+    command = command.with(settings.tracks.becomes_sdr().then_some("--sdr"));
     command.with(settings.accept_damage.then_some("--accept-damage"))
 }
 

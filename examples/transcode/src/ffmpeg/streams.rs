@@ -484,7 +484,7 @@ impl Report {
             pixel_format: video.pix_fmt.clone().unwrap_or_default(),
         };
         let appearance = &mut streams.video.appearance;
-        appearance.is_tone_mapped = chosen.sdr && appearance.is_hdr();
+        appearance.is_tone_mapped = chosen.becomes_sdr() && appearance.is_hdr();
         self.add_chosen_tracks(chosen, &mut streams);
         Ok(streams)
     }

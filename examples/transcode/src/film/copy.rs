@@ -75,9 +75,9 @@ pub(crate) fn undone_request(streams: &Streams, settings: &Settings) -> Option<&
         Some("--ladder changes its size")
     } else if settings.ladder.iter().any(|rung| rung.kbps.is_some()) {
         Some("--ladder has a bit rate")
-    } else if appearance.is_tone_mapped {
+    } else if appearance.is_tone_mapped && settings.tracks.sdr {
         Some("--sdr changes its colors")
-    } else if appearance.deep && !settings.keeps_depth(appearance) {
+    } else if appearance.deep && !settings.for_copy().keeps_depth(appearance) {
         Some("it has more than 8 bits")
     } else {
         None
@@ -123,7 +123,7 @@ impl Forecast {
         } else if settings.copy_same_codec {
             reasons.extend(reason_to_encode(streams, settings));
         } else if streams.video.appearance.is_tone_mapped {
-            reasons.push("--sdr changes its colors".to_owned());
+            reasons.push("its colors become SDR".to_owned());
         }
         if settings.only_if_smaller && !is_copy && undone_request(streams, settings).is_none() {
             reasons.push("copied if encoding does not save a tenth".to_owned());

@@ -1,6 +1,8 @@
 //! Encodes one chunk in all renditions, or one audio track.
 
 mod check;
+mod draft;
+mod hdr_units;
 mod key_frames;
 mod sound;
 mod units;
@@ -20,6 +22,7 @@ use super::verdict::ChunkVerdict;
 use crate::ffmpeg::{Failure, Tools};
 use crate::ffmpeg::{probe, tool};
 use check::Tap;
+use draft::Draft;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -181,26 +184,49 @@ impl Encoder<'_> {
         dir: &Path,
         more: impl Fn(&mut Command),
     ) -> Result<usize, Failure> {
+        let scratch = tool::scratch()?;
+        let run = |draft: &Draft<'_>| self.run_passes(decoder_options, outputs, draft, dir, &more);
+        let mut draft = Draft::new(self.recipe, tool::absolute(scratch.path())?);
+        let mut outcome = run(&draft);
+        if (outputs.iter()).any(|(rendition, _)| draft.has_lost_count(rendition)) {
+            draft = draft.unnumbered();
+            outcome = run(&draft);
+        }
+        let errors = outcome?;
+        for (rendition, _) in outputs {
+            draft.complete(rendition, dir)?;
+        }
+        Ok(errors)
+    }
+
+    fn run_passes(
+        &self,
+        decoder_options: &[&str],
+        outputs: &[(&Rendition, Rate)],
+        draft: &Draft<'_>,
+        dir: &Path,
+        more: impl Fn(&mut Command),
+    ) -> Result<usize, Failure> {
         let mut errors = 0;
-        let statistics = tool::scratch()?;
         let settings = &self.recipe.settings;
         let has_average = (outputs.iter()).any(|(_, rate)| matches!(rate, Rate::Average(_)));
         let has_two = has_average && settings.encoder.has_two_passes(settings.codec);
         for pass in if has_two { 1..=2 } else { 2..=2 } {
             let mut command = self.decode(decoder_options);
-            command.current_dir(statistics.path());
+            command.current_dir(&draft.scratch);
             for (rendition, rate) in outputs {
+                let filters = self.filters(rendition) + &draft.filters(rendition);
                 command
                     .args(["-map", "0:V:0", "-frames:v", &self.chunk.frames.to_string()])
-                    .args(["-vf", &self.filters(rendition), "-fps_mode", "passthrough"])
-                    .args(["-enc_time_base", &self.recipe.time_base.to_string()]);
+                    .args(["-vf", &filters, "-fps_mode", "passthrough"])
+                    .args(["-enc_time_base", &draft.time_base().to_string()]);
                 codec::configure(&mut command, self.recipe, rendition, *rate, pass);
                 match pass {
                     1 => command.args(["-f", "null", "-"]),
                     _ => command
                         .args(LASTING_FRAMES)
                         .args(["-f", "mp4"])
-                        .arg(part(dir, rendition)),
+                        .arg(part(draft.directory(dir), rendition)),
                 };
             }
             if pass == 2 {

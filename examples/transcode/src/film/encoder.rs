@@ -10,7 +10,8 @@ mod limits;
 mod option;
 mod trial;
 
-pub(crate) use limits::{check_film, check_frame_rate, check_settings};
+pub use limits::Shortcomings;
+pub(crate) use limits::{check_film, check_settings};
 pub use option::{ALLOW_ALL, ALLOW_VARIABLE, EncoderOption};
 pub(crate) use trial::{Obstacle, check_local, try_out};
 

@@ -23,7 +23,8 @@ pub(crate) fn package(streams: &Streams, settings: &Settings) -> Package {
 /// Returns the properties of a source that the result of these settings cannot keep.
 pub(crate) fn with_settings(streams: &Streams, settings: &Settings) -> Vec<Property> {
     // ffmpeg 5.1 passes closed captions only to x264.
-    let holds_captions = settings.codec == Codec::H264;
+    let holds_captions =
+        settings.codec == Codec::H264 && !settings.tracks.shortcomings.loses_captions;
     let lost = in_form(streams, package(streams, settings), holds_captions);
     lost.into_iter().collect()
 }

@@ -6,10 +6,12 @@ mod free_form;
 mod gallery;
 mod metadata;
 mod rewrite;
+mod samples;
 
 pub(super) use edit::end_first_track;
 pub use free_form::FreeFormTags;
 pub(crate) use gallery::GalleryTags;
+pub(super) use samples::Samples;
 
 use super::appearance::Crop;
 use super::tags::{self, Tags};

@@ -49,7 +49,6 @@ impl Recipe {
     /// Returns the parameters of a planned film. Fails like [`check`].
     pub fn new(plan: &Plan, settings: &Settings) -> Result<Self, Failure> {
         check(&plan.streams, settings)?;
-        encoder::check_frame_rate(plan.constant_rate.is_some(), settings)?;
         Ok(Self::unchecked(plan, settings))
     }
 
@@ -57,6 +56,10 @@ impl Recipe {
         let mut video = plan.streams.video.clone();
         if video.appearance.is_tone_mapped {
             video.appearance.hdr = Hdr::default();
+        }
+        // The bit rate of such an encoder depends on the average, for which the recording of a browser can state 1,000.
+        if !settings.encoder.is_usual(settings.codec) {
+            video.frame_rate = average_rate(plan).unwrap_or(video.frame_rate);
         }
         Self {
             video,
@@ -98,17 +101,41 @@ impl Recipe {
                 ));
             }
         }
-        if self.video.appearance.is_tone_mapped {
-            notes.push("The HDR colors of the source became SDR.".into());
-        }
+        notes.extend(self.note_on_sdr());
         notes.extend(self.note_on_depth());
         notes
+    }
+
+    fn note_on_sdr(&self) -> Option<String> {
+        let settings = &self.settings;
+        let appearance = &self.video.appearance;
+        let is_unasked = settings.tracks.shortcomings.needs_sdr && !settings.tracks.sdr;
+        let change = if appearance.is_tone_mapped {
+            "The HDR colors of the source became SDR"
+        } else if appearance.deep && is_unasked {
+            "The result has 8 bits"
+        } else {
+            return None;
+        };
+        if !is_unasked {
+            return Some(format!("{change}."));
+        }
+        let name = settings.encoder.name(settings.codec);
+        Some(format!(
+            "{change}, because {name} is not known to write 10 bits."
+        ))
     }
 
     pub(super) fn note_on_depth(&self) -> Option<String> {
         let advice = "Few devices play H.264 with 10 bits; add --sdr for a result that plays everywhere, or keep the colors with --codec hevc.";
         (self.is_deep() && self.settings.codec == Codec::H264).then(|| advice.to_owned())
     }
+}
+
+/// Returns the frames in a second, to a thousandth.
+fn average_rate(plan: &Plan) -> Option<Ratio> {
+    let per_second = f64::from(plan.frames) * 1e6 / plan.length_us as f64;
+    Ratio::new((per_second * 1000.0).round() as u32, 1000)
 }
 
 /// Whether the plan knows no reason why a packet of the film is not simply one of its frames.
@@ -145,7 +172,7 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
     check_settings(settings)?;
     check_appearance(streams)?;
     check_codec(&streams.video, settings)?;
-    encoder::check_film(streams, settings)?;
+    encoder::check_film(&streams.video.appearance, settings)?;
     check_losses(losses::with_settings(streams, settings), settings)
 }
 

@@ -3,7 +3,7 @@
 
 use super::appearance::Appearance;
 use super::codec::{Codec, PRESETS};
-use super::encoder::EncoderChoice;
+use super::encoder::{EncoderChoice, Shortcomings};
 use super::ladder::Rung;
 use super::quality::Target;
 use super::tracks::Selection;
@@ -159,9 +159,24 @@ impl Settings {
         }
     }
 
+    /// Returns the settings of a user for an encoded result, which does without what its encoder cannot keep.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within_encoder(mut self) -> Self {
+        self.tracks.shortcomings = Shortcomings::of(&self);
+        self
+    }
+
+    /// Returns the same settings for a result whose picture is a copy, and needs no encoder.
+    pub(crate) fn for_copy(&self) -> Self {
+        let mut settings = self.clone();
+        settings.tracks.shortcomings = Shortcomings::default();
+        settings
+    }
+
     /// Whether an encoded result of pictures with this appearance has 10 bits.
     pub(crate) fn keeps_depth(&self, appearance: &Appearance) -> bool {
-        appearance.deep && !self.eight_bit && !self.tracks.sdr
+        appearance.deep && !self.eight_bit && !self.tracks.becomes_sdr()
     }
 
     /// Whether a worker of version 0.1.2 would ignore one of the settings.

@@ -1,5 +1,6 @@
 //! The audio and subtitle tracks of a film, and the choice among them.
 
+use super::encoder::Shortcomings;
 use super::language;
 use super::property::Property;
 use super::settings::is_default;
@@ -107,9 +108,19 @@ pub struct Selection {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub sdr: bool,
+    /// What the encoder cannot keep.
+    #[arg(skip)]
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "is_default")]
+    pub shortcomings: Shortcomings,
 }
 
 impl Selection {
+    /// Whether encoded pictures get 8 bits, and the colors of BT.709 if they are HDR.
+    pub(crate) fn becomes_sdr(&self) -> bool {
+        self.sdr || self.shortcomings.needs_sdr
+    }
+
     /// Whether the result may lack a property of the source.
     pub fn may_drop(&self, property: Property) -> bool {
         let has_default = self.drop.is_empty() || self.drop.contains(&Property::Default);
@@ -137,6 +148,7 @@ impl Default for Selection {
             subtitles: "all".to_owned(),
             drop: Vec::new(),
             sdr: false,
+            shortcomings: Shortcomings::default(),
         }
     }
 }

@@ -217,7 +217,7 @@ impl Source {
             }
             let first = checks.len();
             let measured = measure(&name, &file)?;
-            rendition::compare(tools, expected, &measured, &file, checks)?;
+            rendition::compare(tools, expected, &measured, &file, tracks, checks)?;
             let seen = &measured.contents;
             if !is_stream {
                 let is_mp4 = package_of(&file) == Package::Mp4;
@@ -287,8 +287,8 @@ pub(super) fn complete(source: &Contents, accept_damage: bool) -> Check {
     Check::new(COMPLETE, true, remarks.join("; "))
 }
 
-fn holds_captions(result: &Streams) -> bool {
-    result.has_captions || result.codec == "h264"
+fn holds_captions(result: &Streams, tracks: &Selection) -> bool {
+    result.has_captions || result.codec == "h264" && !tracks.shortcomings.loses_captions
 }
 
 /// Names the properties that a rendition has lost, if there are any. It fails unless `--drop` accepts them.
@@ -299,7 +299,7 @@ fn properties(
     tracks: &Selection,
 ) -> Option<Check> {
     const NAME: &str = "properties";
-    let expected = losses::in_form(source, package, holds_captions(result));
+    let expected = losses::in_form(source, package, holds_captions(result, tracks));
     let lost: Vec<Property> = (&(&source.properties | &expected) - &result.properties)
         .into_iter()
         .collect();

@@ -19,7 +19,14 @@ pub fn obstacle(tools: &Tools, contract: &Contract, allowed: &[String]) -> Optio
     if settings.encoder.is_plain(settings.codec) {
         return None;
     }
-    let obstacle = encoder::try_out(tools, settings, recipe.is_deep(), allowed).err()?;
+    let obstacle = encoder::try_out(
+        tools,
+        settings,
+        &recipe.renditions,
+        recipe.is_deep(),
+        allowed,
+    )
+    .err()?;
     Some(format!("{RETURNED}{obstacle}"))
 }
 

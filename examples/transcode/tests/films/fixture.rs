@@ -42,7 +42,10 @@ pub(crate) fn ffmpeg_version() -> u32 {
 pub(crate) fn settings_with(options: &str) -> Settings {
     let command = Settings::augment_args(clap::Command::new("run")).args_override_self(true);
     let args = format!("run --preset superfast --chunk-seconds 1 {options}");
-    Settings::from_arg_matches(&command.get_matches_from(args.split_whitespace())).unwrap()
+    let matches = command.get_matches_from(args.split_whitespace());
+    Settings::from_arg_matches(&matches)
+        .unwrap()
+        .within_encoder()
 }
 
 /// Creates a film with these ffmpeg arguments.
@@ -281,6 +284,46 @@ pub(crate) fn source(args: &str, name: &str) -> (tempfile::TempDir, PathBuf) {
     let args = args.replace("DIR", dir.path().to_str().unwrap());
     make(&args, &source);
     (dir, source)
+}
+
+/// Creates a film with the metadata of HDR10.
+pub(crate) fn hdr10_film() -> (tempfile::TempDir, PathBuf) {
+    let colors = "colorprim=bt2020:transfer=smpte2084:colormatrix=bt2020nc";
+    let display = "G(13250,34500)B(7500,3000)R(34000,16000)WP(15635,16450)L(10000000,50)";
+    let args = format!(
+        "{SHORT} -pix_fmt yuv420p10le -c:v libx265 -preset ultrafast -x265-params \
+         log-level=none:keyint=25:{colors}:master-display={display}:max-cll=1000,400"
+    );
+    source(&args, "film.mkv")
+}
+
+/// Asserts that the first packet of a result has the metadata of [`hdr10_film`].
+pub(crate) fn assert_hdr_metadata(film: &Path, codec: &str) {
+    let headers = program("ffmpeg")
+        .args(["-nostdin", "-v", "trace", "-i"])
+        .arg(film)
+        .args(["-c", "copy", "-bsf:v", "trace_headers", "-frames:v", "1"])
+        .args(["-f", "null", "-"])
+        .output()
+        .unwrap();
+    let headers = String::from_utf8_lossy(&headers.stderr).into_owned();
+    let expected = match codec {
+        "av1" => [
+            ("primary_chromaticity_x[0]", "= 44564"),
+            ("luminance_max", "= 256000"),
+            ("max_cll", "= 1000"),
+        ],
+        _ => [
+            ("display_primaries_x[2]", "= 34000"),
+            ("max_display_mastering_luminance", "= 10000000"),
+            ("max_content_light_level", "= 1000"),
+        ],
+    };
+    for (name, value) in expected {
+        let line = headers.lines().find(|line| line.contains(name));
+        let is_kept = line.is_some_and(|line| line.ends_with(value));
+        assert!(is_kept, "{codec} {name}: {line:?}");
+    }
 }
 
 /// Transcodes a film with these options. All checks must pass.

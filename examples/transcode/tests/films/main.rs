@@ -370,45 +370,13 @@ fn labels_that_stay_true_are_kept() {
 #[test]
 #[ignore = "needs ffmpeg"]
 fn the_display_and_the_brightness_of_an_hdr_film_are_kept() {
-    let colors = "colorprim=bt2020:transfer=smpte2084:colormatrix=bt2020nc";
-    let display = "G(13250,34500)B(7500,3000)R(34000,16000)WP(15635,16450)L(10000000,50)";
-    let args = format!(
-        "{SHORT} -pix_fmt yuv420p10le -c:v libx265 -preset ultrafast -x265-params \
-         log-level=none:keyint=25:{colors}:master-display={display}:max-cll=1000,400"
-    );
     let tools = tools();
-    let dir = tempfile::tempdir().unwrap();
-    let source = dir.path().join("film.mkv");
-    make(&args, &source);
+    let (_dir, source) = fixture::hdr10_film();
     for codec in ["h264", "hevc", "av1"] {
         let work = split_with(&tools, &source, settings_with(&format!("--codec {codec}"))).unwrap();
         let checks = work.finish(false).unwrap();
         assert!(verify::all_passed(&checks), "{codec}: {checks:#?}");
-        let headers = crate::fixture::program("ffmpeg")
-            .args(["-nostdin", "-v", "trace", "-i"])
-            .arg(work.film())
-            .args(["-c", "copy", "-bsf:v", "trace_headers", "-frames:v", "1"])
-            .args(["-f", "null", "-"])
-            .output()
-            .unwrap();
-        let headers = String::from_utf8_lossy(&headers.stderr).into_owned();
-        let expected = match codec {
-            "av1" => [
-                ("primary_chromaticity_x[0]", "= 44564"),
-                ("luminance_max", "= 256000"),
-                ("max_cll", "= 1000"),
-            ],
-            _ => [
-                ("display_primaries_x[2]", "= 34000"),
-                ("max_display_mastering_luminance", "= 10000000"),
-                ("max_content_light_level", "= 1000"),
-            ],
-        };
-        for (name, value) in expected {
-            let line = headers.lines().find(|line| line.contains(name));
-            let is_kept = line.is_some_and(|line| line.ends_with(value));
-            assert!(is_kept, "{codec} {name}: {line:?}");
-        }
+        fixture::assert_hdr_metadata(&work.film(), codec);
     }
     let refused = split_with(&tools, &source, settings_with("--codec vp9")).err();
     assert!(refused.unwrap().to_string().contains("HDR metadata"));

@@ -15,6 +15,8 @@ const RAV1E_SPEEDS: [u32; 10] = [10, 10, 9, 8, 7, 6, 5, 4, 3, 1];
 const AV1_QUANTIZER_MAX: u32 = 255;
 /// The highest quality level that ffmpeg passes to Quick Sync, for all codecs.
 const QSV_LEVEL_MAX: u32 = 51;
+/// The most frames from one key frame to the next, as with x264. Several encoders would take the 12 of ffmpeg.
+const GROUP_FRAMES: u32 = 250;
 
 /// The options of ffmpeg for one encoder, and their values.
 #[derive(Debug, Default)]
@@ -56,10 +58,16 @@ pub(crate) fn add_named(arguments: &mut Arguments, encoding: &Encoding<'_>) {
             Rate::Average(kbps) => add_average(arguments, family, encoding, kbps),
         }
     }
+    let is_stream = settings.package().is_stream();
+    if !is_stream && (family.is_hardware() || family == Family::Other) {
+        arguments.add("-g", &GROUP_FRAMES);
+    }
     match family {
         // A segment, and a player that seeks, must be able to begin at each key frame.
         Family::Qsv => arguments.add("-flags:v", &"+cgop"),
-        Family::Nvenc if settings.package().is_stream() => arguments.add("-no-scenecut", &1),
+        Family::Nvenc if is_stream => arguments.add("-no-scenecut", &1),
+        // ffmpeg can fail when it adds closed captions to the packets of this encoder.
+        Family::VideoToolbox if settings.codec == Codec::H264 => arguments.add("-a53cc", &0),
         _ => {}
     }
 }
@@ -161,10 +169,11 @@ fn add_average(arguments: &mut Arguments, family: Family, encoding: &Encoding<'_
 #[cfg(test)]
 mod tests {
     use super::super::tests::settings;
-    use super::super::trial::with_encoding;
+    use super::super::trial::{small, with_encoding};
 
     fn words(options: &str, is_deep: bool) -> String {
-        with_encoding(&settings(options), is_deep, |encoding| {
+        let settings = settings(options);
+        with_encoding(&settings, &small(&settings), is_deep, |encoding| {
             let words: Vec<String> = encoding.arguments().into_words().collect();
             words.join(" ").replace("-threads 1 ", "")
         })
@@ -175,7 +184,7 @@ mod tests {
         for (options, expected) in [
             (
                 "--encoder h264_nvenc",
-                "-c:v h264_nvenc -pix_fmt nv12 -preset p4 -rc vbr -cq 22 -b:v 0",
+                "-c:v h264_nvenc -pix_fmt nv12 -preset p4 -rc vbr -cq 22 -b:v 0 -g 250",
             ),
             (
                 "--encoder h264_nvenc --crf 0 --ladder 720p:3M --preset slow --package hls",
@@ -183,19 +192,19 @@ mod tests {
             ),
             (
                 "--encoder av1_qsv --codec av1 --crf 63",
-                "-c:v av1_qsv -pix_fmt nv12 -preset 4 -global_quality:v 51 -flags:v +cgop",
+                "-c:v av1_qsv -pix_fmt nv12 -preset 4 -global_quality:v 51 -g 250 -flags:v +cgop",
             ),
             (
                 "--encoder av1_qsv --codec av1 --ladder 720p:3M",
-                "-c:v av1_qsv -pix_fmt nv12 -preset 4 -b:v 3000k -maxrate 6000k -bufsize 12000k -flags:v +cgop",
+                "-c:v av1_qsv -pix_fmt nv12 -preset 4 -b:v 3000k -maxrate 6000k -bufsize 12000k -g 250 -flags:v +cgop",
             ),
             (
                 "--encoder h264_amf --preset veryslow",
-                "-c:v h264_amf -pix_fmt nv12 -quality quality -rc cqp -qp_i 22 -qp_p 22 -qp_b 22",
+                "-c:v h264_amf -pix_fmt nv12 -quality quality -rc cqp -qp_i 22 -qp_p 22 -qp_b 22 -g 250",
             ),
             (
                 "--encoder h264_videotoolbox",
-                "-c:v h264_videotoolbox -pix_fmt nv12 -q:v 58",
+                "-c:v h264_videotoolbox -pix_fmt nv12 -q:v 58 -g 250 -a53cc 0",
             ),
             (
                 "--encoder librav1e --codec av1",
@@ -203,14 +212,14 @@ mod tests {
             ),
             (
                 "--encoder h264_omx --ladder 720p:1M",
-                "-c:v h264_omx -b:v 1000k -maxrate 2000k -bufsize 4000k",
+                "-c:v h264_omx -b:v 1000k -maxrate 2000k -bufsize 4000k -g 250",
             ),
         ] {
             assert_eq!(words(options, false), expected);
         }
         assert_eq!(
             words("--encoder hevc_videotoolbox --codec hevc", true),
-            "-c:v hevc_videotoolbox -pix_fmt p010le -profile:v main10 -q:v 51"
+            "-c:v hevc_videotoolbox -pix_fmt p010le -profile:v main10 -q:v 51 -g 250"
         );
     }
 
@@ -227,7 +236,11 @@ mod tests {
             ),
             (
                 "--encoder h264_nvenc --encoder-option b=2M",
-                "-c:v h264_nvenc -pix_fmt nv12 -preset p4 -b:v 2M",
+                "-c:v h264_nvenc -pix_fmt nv12 -preset p4 -g 250 -b:v 2M",
+            ),
+            (
+                "--encoder h264_nvenc --encoder-option rc=vbr --encoder-option g=60",
+                "-c:v h264_nvenc -pix_fmt nv12 -preset p4 -cq 22 -b:v 0 -rc:v vbr -g:v 60",
             ),
         ] {
             assert_eq!(words(options, false), expected);

@@ -1,11 +1,14 @@
-//! Refuses the settings and the films for which an encoder would ignore or lose something.
+//! Refuses the settings that an encoder would ignore, and knows what it cannot keep of a film.
 
 use super::family::{self, Family};
+use super::option::EncoderOption;
 use crate::ffmpeg::Failure;
-use crate::ffmpeg::streams::Streams;
+use crate::film::appearance::Appearance;
 use crate::film::cause::Cause;
 use crate::film::codec::Codec;
+use crate::film::property::Property;
 use crate::film::settings::Settings;
+use serde::{Deserialize, Serialize};
 
 /// The default of `--preset`, which an encoder without speeds accepts.
 const NEUTRAL_PRESET: &str = "medium";
@@ -14,6 +17,7 @@ const NEUTRAL_PRESET: &str = "medium";
 pub(crate) fn check_settings(settings: &Settings) -> Result<(), Failure> {
     check_codec(settings)
         .and_then(|()| check_rate(settings))
+        .and_then(|()| check_constant_quality(settings))
         .and_then(|()| check_features(settings))
         .map_err(Failure::Unreadable)
 }
@@ -67,6 +71,34 @@ fn check_rate(settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
+/// Fails for an option with which the encoder would silently replace a constant quality by its default rate.
+fn check_constant_quality(settings: &Settings) -> Result<(), String> {
+    let options = &settings.encoder.options;
+    let family = settings.encoder.family(settings.codec);
+    let has_average = settings.crf.is_none()
+        && settings.ladder.iter().any(|rung| rung.kbps.is_some())
+        || options.iter().any(|option| option.key == "b");
+    let has_own_rate = options.iter().any(EncoderOption::sets_rate);
+    for option in options.iter().filter(|_| !has_average) {
+        let is_translated_mode = matches!(
+            (family, &*option.value),
+            (Family::Nvenc, "vbr") | (Family::Amf, "cqp") | (Family::OpenH264, "quality")
+        );
+        let advice = if option.sets_mode() && !is_translated_mode && !has_own_rate {
+            "a value for that mode, such as --encoder-option b=5M or qp=24"
+        } else if family == Family::Qsv && option.key == "maxrate" {
+            "an average, such as --encoder-option b=5M"
+        } else {
+            continue;
+        };
+        return Err(format!(
+            "--encoder-option {} turns off the constant quality of --crf; add {advice}",
+            String::from(option.clone())
+        ));
+    }
+    Ok(())
+}
+
 fn check_features(settings: &Settings) -> Result<(), String> {
     let name = settings.encoder.name(settings.codec);
     let family = settings.encoder.family(settings.codec);
@@ -93,69 +125,47 @@ fn check_features(settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
-/// Fails with advice if the encoder would lose a property of this film that the usual encoder keeps.
-pub(crate) fn check_film(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
-    let appearance = &streams.video.appearance;
-    let needs = Needs {
-        ten_bits: settings.keeps_depth(appearance),
-        hdr_metadata: appearance.keeps_hdr_metadata(),
-        captions: streams.has_captions,
-    };
-    match needs.unmet(settings) {
-        Some(reason) => Err(Cause::NeedsCodec.refusal(reason)),
-        None => Ok(()),
-    }
+/// What an encoder cannot keep although the usual one of its codec does. The result and its checks then do without.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Shortcomings {
+    /// The result gets 8 bits and the colors of `--sdr`.
+    pub(crate) needs_sdr: bool,
+    /// The result has no closed captions, even in H.264.
+    pub(crate) loses_captions: bool,
 }
 
-/// Fails with advice if the encoder would miss a bit rate, because the frame rate of the film is not constant. Only the usual
-/// encoders take the average as an option. The others get a guess of ffmpeg, with which libaom wrote a tenth of the bits.
-pub(crate) fn check_frame_rate(is_constant: bool, settings: &Settings) -> Result<(), Failure> {
-    let choice = &settings.encoder;
-    let has_bit_rate = settings.ladder.iter().any(|rung| rung.kbps.is_some())
-        || choice.options.iter().any(|option| option.key == "b");
-    if is_constant || !has_bit_rate || choice.is_usual(settings.codec) {
-        return Ok(());
-    }
-    Err(Cause::NeedsCodec.refusal(format_args!(
-        "{} would miss the bit rate, because the frame rate of the film varies; leave out the bit rate or --encoder",
-        choice.name(settings.codec)
-    )))
-}
-
-/// What a result needs from its encoder.
-#[derive(Clone, Copy, Debug)]
-struct Needs {
-    ten_bits: bool,
-    hdr_metadata: bool,
-    captions: bool,
-}
-
-impl Needs {
-    fn unmet(self, settings: &Settings) -> Option<String> {
-        let name = settings.encoder.name(settings.codec);
+impl Shortcomings {
+    pub(crate) fn of(settings: &Settings) -> Self {
         let family = settings.encoder.family(settings.codec);
-        let is_h264 = settings.codec == Codec::H264;
-        let passes_captions = matches!(family, Family::Nvenc | Family::Qsv | Family::VideoToolbox);
-        if family == Family::Usual {
-            None
-        } else if self.hdr_metadata {
-            // Only the usual encoders take it as an option. For some others, newer versions of ffmpeg copy it from the frames.
-            Some(format!(
-                "{name} is not known to keep the HDR metadata of the film; add --sdr, or leave out --encoder"
-            ))
-        } else if self.ten_bits && (is_h264 || family == Family::Other) {
-            Some(format!(
-                "{name} is not known to write the 10 bits of the film; add --eight-bit, or --sdr for HDR"
-            ))
-        } else if self.captions && is_h264 && !passes_captions {
-            // The checks expect them in every result in H.264.
-            Some(format!(
-                "{name} is not known to keep the closed captions of the film; leave out --encoder"
-            ))
-        } else {
-            None
+        let passes_captions = matches!(family, Family::Usual | Family::Nvenc | Family::Qsv);
+        // A list in --drop accepts no further loss.
+        let may_convert = settings.tracks.may_drop(Property::Default);
+        Self {
+            needs_sdr: !writes_ten_bits(settings) && !settings.eight_bit && may_convert,
+            loses_captions: settings.codec == Codec::H264 && !passes_captions,
         }
     }
+}
+
+/// Hardware for H.264 rarely has 10 bits, and nothing is known about the encoders without a family.
+fn writes_ten_bits(settings: &Settings) -> bool {
+    match settings.encoder.family(settings.codec) {
+        Family::Usual => true,
+        Family::Other => false,
+        _ => settings.codec != Codec::H264,
+    }
+}
+
+/// Fails with advice if the encoder would lose the depth of this film, and no option accepts that.
+pub(crate) fn check_film(appearance: &Appearance, settings: &Settings) -> Result<(), Failure> {
+    if settings.keeps_depth(appearance) && !writes_ten_bits(settings) {
+        return Err(Cause::NeedsCodec.refusal(format_args!(
+            "{} is not known to write the 10 bits of the film; add --sdr, or leave out --encoder",
+            settings.encoder.name(settings.codec)
+        )));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -183,6 +193,24 @@ mod tests {
             ),
             ("--encoder h264_nvenc --crf 20 --ladder 720p:1M", ""),
             ("--encoder h264_qsv --crf 20 --ladder 720p:1M", "either"),
+            ("--encoder h264_nvenc --encoder-option rc=vbr --crf 20", ""),
+            ("--encoder h264_nvenc --encoder-option rc=cbr", "a value"),
+            (
+                "--encoder h264_nvenc --encoder-option rc=cbr --ladder 720p:1M",
+                "",
+            ),
+            (
+                "--encoder h264_nvenc --encoder-option rc=constqp --encoder-option qp=20",
+                "",
+            ),
+            (
+                "--encoder h264_qsv --encoder-option maxrate=5M",
+                "an average",
+            ),
+            (
+                "--encoder h264_qsv --encoder-option maxrate=5M --encoder-option b=3M",
+                "",
+            ),
             ("--encoder h264_omx", "only a bit rate"),
             ("--encoder h264_omx --ladder 720p:1M", ""),
             ("--encoder h264_omx --encoder-option b=1M", ""),
@@ -201,40 +229,26 @@ mod tests {
     }
 
     #[test]
-    fn another_encoder_needs_a_constant_frame_rate_for_a_bit_rate() {
-        for (options, is_constant, is_accepted) in [
-            ("--ladder 720p:1M", false, true),
-            ("--encoder h264_qsv", false, true),
-            ("--encoder h264_qsv --ladder 720p:1M", true, true),
-            ("--encoder h264_qsv --ladder 720p:1M", false, false),
-            ("--encoder h264_qsv --encoder-option b=1M", false, false),
+    fn ten_bits_become_sdr_if_the_encoder_lacks_them_and_no_option_objects() {
+        let deep = Appearance {
+            deep: true,
+            ..Appearance::default()
+        };
+        for (options, needs_sdr, refusal) in [
+            ("", false, ""),
+            ("--encoder hevc_nvenc --codec hevc", false, ""),
+            ("--encoder h264_nvenc", true, ""),
+            ("--encoder libkvazaar --codec hevc", true, ""),
+            ("--encoder h264_nvenc --drop default,sound", true, ""),
+            ("--encoder h264_nvenc --eight-bit", false, ""),
+            ("--encoder h264_nvenc --drop none", false, "add --sdr"),
+            ("--encoder h264_nvenc --drop data --sdr", false, ""),
         ] {
-            let found = check_frame_rate(is_constant, &settings(options));
-            assert_eq!(found.is_ok(), is_accepted, "{options}");
-        }
-    }
-
-    #[test]
-    fn a_film_that_would_lose_something_is_refused() {
-        for (options, film, expected) in [
-            ("", "deep hdr captions", ""),
-            ("--encoder hevc_nvenc --codec hevc", "deep", ""),
-            (
-                "--encoder hevc_nvenc --codec hevc",
-                "deep hdr",
-                "HDR metadata",
-            ),
-            ("--encoder h264_nvenc", "deep", "10 bits"),
-            ("--encoder libkvazaar --codec hevc", "deep", "10 bits"),
-            ("--encoder h264_nvenc", "captions", ""),
-            ("--encoder libopenh264", "captions", "captions"),
-        ] {
-            let needs = Needs {
-                ten_bits: film.contains("deep"),
-                hdr_metadata: film.contains("hdr"),
-                captions: film.contains("captions"),
-            };
-            assert_refusal(needs.unmet(&settings(options)), expected, options);
+            let settings = settings(options).within_encoder();
+            let found = settings.tracks.shortcomings.needs_sdr;
+            assert_eq!(found, needs_sdr, "{options}");
+            let found = check_film(&deep, &settings).err();
+            assert_refusal(found.map(|failure| failure.to_string()), refusal, options);
         }
     }
 }

@@ -14,7 +14,9 @@ pub const ALLOW_VARIABLE: &str = "TRANSCODE_ALLOW_ENCODER_OPTIONS";
 pub const ALLOW_ALL: &str = "all";
 
 /// The options that select the quality or the bit rate. They are harmless.
-const RATE_KEYS: &str = "b cq crf global_quality q qp qp_b qp_i qp_p qvbr_quality_level rc rc_mode";
+const RATE_KEYS: &str = "b cq crf global_quality q qp qp_b qp_i qp_p qvbr_quality_level";
+/// The options that select how the encoder uses that value. They are harmless too.
+const MODE_KEYS: &str = "rc rc_mode";
 /// The other options of ffmpeg's encoders that take only a number or a name from a fixed list.
 const HARMLESS_KEYS: &str = "\
     adaptive_b adaptive_i allow_sw aq-mode aq-strength aq_mode arnr-max-frames arnr-maxframes arnr-strength async_depth aud \
@@ -55,6 +57,11 @@ impl EncoderOption {
         is_listed(RATE_KEYS, &self.key) || self.is_list() && self.value.split(':').any(is_rate)
     }
 
+    /// Whether it selects the kind of rate control.
+    pub(super) fn sets_mode(&self) -> bool {
+        is_listed(MODE_KEYS, &self.key)
+    }
+
     /// Whether its value is a list of parameters.
     pub(super) fn is_list(&self) -> bool {
         self.key.ends_with("-params")
@@ -70,8 +77,8 @@ impl EncoderOption {
         if is_listed(KNOWN_LISTS, &self.key) {
             return self.value.split(':').all(is_harmless_parameter);
         }
-        let is_known = is_listed(RATE_KEYS, &self.key) || is_listed(HARMLESS_KEYS, &self.key);
-        is_known && is_plain(&self.value)
+        let lists = [RATE_KEYS, MODE_KEYS, HARMLESS_KEYS];
+        lists.iter().any(|list| is_listed(list, &self.key)) && is_plain(&self.value)
     }
 }
 

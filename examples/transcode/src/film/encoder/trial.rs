@@ -1,4 +1,4 @@
-//! Finds out whether this host can use an encoder, by encoding one small picture.
+//! Finds out whether this host can use an encoder, by encoding one picture.
 //!
 //! The list of ffmpeg does not show that: distributions build it with encoders for hardware that the host may lack. ffmpeg
 //! also continues after an option or a format of pixels that the encoder does not know, and only warns.
@@ -9,7 +9,7 @@ use crate::film::codec::{Encoding, Rate};
 use crate::film::ladder::{Rendition, Rung};
 use crate::film::settings::Settings;
 
-/// The width and the height of the picture. Hardware refuses much smaller ones.
+/// The width and the height of the picture if no film is known yet. Hardware refuses much smaller ones.
 const SIDE: u32 = 256;
 const FRAME_RATE: &str = "25/1";
 /// The words with which ffmpeg warns that it ignores a part of the command.
@@ -20,6 +20,9 @@ const IGNORED: [&str; 5] = [
     "Invalid value for",
     "Incompatible pixel format",
 ];
+
+/// The words with which VideoToolbox refuses a constant quality. Only Apple silicon has one.
+const LACKS_QUALITY: &str = "qscale not available";
 
 /// The words with which ffmpeg begins a general text after the cause of a warning or an error.
 const GENERAL: [&str; 3] = [
@@ -40,15 +43,20 @@ pub(crate) enum Obstacle {
     Missing { name: String },
     #[error("its ffmpeg cannot open the encoder {name}: {said}")]
     Unusable { name: String, said: String },
+    #[error(
+        "its encoder {name} has no constant quality; give it a bit rate, as in --encoder-option b=5M"
+    )]
+    NeedsBitRate { name: String },
     #[error("its encoder {name} would ignore a setting: {said}")]
     Ignored { name: String, said: String },
 }
 
-/// Encodes a picture with these settings, and with 10 bits if it `is_deep`. `allowed` are the keys of options that are accepted
-/// besides the harmless ones.
+/// Encodes a picture in each rendition, because hardware has a least and a largest size, and with 10 bits if it `is_deep`.
+/// `allowed` are the keys of options that are accepted besides the harmless ones.
 pub(crate) fn try_out(
     tools: &Tools,
     settings: &Settings,
+    renditions: &[Rendition],
     is_deep: bool,
     allowed: &[String],
 ) -> Result<(), Obstacle> {
@@ -60,7 +68,7 @@ pub(crate) fn try_out(
         });
     }
     let name = settings.encoder.name(settings.codec).to_owned();
-    match encode_picture(tools, settings, is_deep) {
+    match encode_picture(tools, settings, renditions, is_deep) {
         Ok(warnings) => {
             let is_ignored = |line: &&String| IGNORED.iter().any(|words| line.contains(words));
             let said = warnings.iter().find(is_ignored).map(|line| cause_in(line));
@@ -68,6 +76,9 @@ pub(crate) fn try_out(
         }
         // The error can instead be about an option of the missing encoder.
         Err(_) if ffmpeg::has_encoder(tools, &name) == Ok(false) => Err(Obstacle::Missing { name }),
+        Err(failure) if failure.to_string().contains(LACKS_QUALITY) => {
+            Err(Obstacle::NeedsBitRate { name })
+        }
         Err(failure) => {
             let said = cause_in(&failure.to_string());
             Err(Obstacle::Unusable { name, said })
@@ -88,7 +99,7 @@ pub(crate) fn check_local(tools: &Tools, settings: &Settings) -> anyhow::Result<
     }
     super::check_settings(settings)?;
     let allowed = [super::ALLOW_ALL.to_owned()];
-    try_out(tools, settings, false, &allowed).map_err(|obstacle| {
+    try_out(tools, settings, &[small(settings)], false, &allowed).map_err(|obstacle| {
         Unavailable::new(format!(
             "this host cannot encode with these options: {obstacle}"
         ))
@@ -100,53 +111,54 @@ pub(crate) fn check_local(tools: &Tools, settings: &Settings) -> anyhow::Result<
 fn encode_picture(
     tools: &Tools,
     settings: &Settings,
+    renditions: &[Rendition],
     is_deep: bool,
 ) -> Result<Vec<String>, Failure> {
     let scratch = tool::scratch()?;
     let bits = if is_deep { "10" } else { "" };
-    let picture = format!("color=s={SIDE}x{SIDE}:r={FRAME_RATE},format=yuv420p{bits}");
     let mut command = tools.ffmpeg();
     command.current_dir(scratch.path());
-    command.args([
-        "-v",
-        "warning",
-        "-f",
-        "lavfi",
-        "-i",
-        &picture,
-        "-frames:v",
-        "1",
-    ]);
-    with_encoding(settings, is_deep, |encoding| {
-        encoding.configure(&mut command);
-    });
-    command.args(["-f", "null", "-"]);
+    command.args(["-v", "warning", "-f", "lavfi", "-i"]);
+    command.arg(format!("color=r={FRAME_RATE},format=yuv420p{bits}"));
+    for rendition in renditions {
+        let scale = format!("scale={}:{},setsar=1", rendition.width, rendition.height);
+        command.args(["-frames:v", "1", "-vf", &scale]);
+        with_encoding(settings, rendition, is_deep, |encoding| {
+            encoding.configure(&mut command);
+        });
+        command.args(["-f", "null", "-"]);
+    }
     Ok(tool::lines(command, |_| {})?.first)
+}
+
+/// Returns a rendition of these settings that all encoders take.
+pub(super) fn small(settings: &Settings) -> Rendition {
+    let rung = Rung {
+        lines: SIDE,
+        kbps: settings.ladder.first().and_then(|rung| rung.kbps),
+    };
+    Rendition {
+        rung,
+        width: SIDE,
+        height: SIDE,
+        fields: None,
+    }
 }
 
 /// Calls a function with the encoding of the picture.
 pub(super) fn with_encoding<T>(
     settings: &Settings,
+    rendition: &Rendition,
     is_deep: bool,
     function: impl FnOnce(&Encoding<'_>) -> T,
 ) -> T {
-    let rung = Rung {
-        lines: SIDE,
-        kbps: settings.ladder.first().and_then(|rung| rung.kbps),
-    };
-    let rendition = Rendition {
-        rung,
-        width: SIDE,
-        height: SIDE,
-        fields: None,
-    };
     function(&Encoding {
         settings,
-        rendition: &rendition,
+        rendition,
         fps: FRAME_RATE.parse().expect("it is a ratio"),
         hdr: &Hdr::default(),
         is_deep,
-        rate: Rate::of(settings, rung, true, 0),
+        rate: Rate::of(settings, rendition.rung, true, 0),
         // The second pass would need the statistics of the first.
         pass: 1,
     })

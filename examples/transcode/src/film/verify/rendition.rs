@@ -56,6 +56,7 @@ pub(super) fn compare(
     expected: &Contents,
     measured: &MeasuredRendition,
     film: &Path,
+    tracks: &Selection,
     checks: &mut Vec<Check>,
 ) -> Result<(), Failure> {
     let seen = &measured.contents;
@@ -90,7 +91,7 @@ pub(super) fn compare(
         let [seen, expected] = [seen, expected].map(|it| it.cues.get(at));
         checks.push(subtitles(seen, expected, origin_s));
     }
-    if expected.streams.has_captions && holds_captions(&seen.streams) {
+    if expected.streams.has_captions && holds_captions(&seen.streams, tracks) {
         let text = match seen.streams.has_captions {
             true => "kept",
             false => "lost",
