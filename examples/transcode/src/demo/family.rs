@@ -5,6 +5,7 @@
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// Maximum time to end all descendants.
@@ -12,8 +13,17 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Between two rounds.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// Makes this process the parent of orphaned descendants.
+/// The children that this process has not started, such as the `tee` of a script that has replaced itself with the command.
+static INHERITED: OnceLock<BTreeSet<i32>> = OnceLock::new();
+
+/// Makes this process the parent of orphaned descendants. [`end`] spares the children that it has now.
 pub fn adopt_orphans() {
+    INHERITED.get_or_init(|| {
+        let own = std::process::id().cast_signed();
+        let mut children = parents();
+        children.retain(|_, parent| *parent == own);
+        children.into_keys().collect()
+    });
     // If this fails, or on systems other than Linux, the descendants end through their own supervision.
     #[cfg(target_os = "linux")]
     let _best_effort = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
@@ -24,8 +34,9 @@ pub fn end() -> usize {
     let own = std::process::id().cast_signed();
     let end = Instant::now() + PATIENCE;
     let mut killed = BTreeSet::new();
+    let inherited = INHERITED.get().cloned().unwrap_or_default();
     loop {
-        let left = descendants(own, &parents());
+        let left = descendants(own, &parents_except(&inherited));
         if left.is_empty() || Instant::now() > end {
             return killed.len();
         }

@@ -113,3 +113,23 @@ fn a_node_that_does_not_start_is_reported_with_its_log() {
         "{said}"
     );
 }
+
+/// Proves that a command does not end the process to which a script sends its log.
+#[test]
+#[ignore = "needs ffmpeg"]
+fn the_logger_of_a_script_gets_the_last_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new("bash")
+        .current_dir(dir.path())
+        .env("PATH", search_path())
+        .args([
+            "-c",
+            r#"exec 2> >(cat); exec "$0" run absent.mp4 --local"#,
+            BINARY,
+        ])
+        .output()
+        .unwrap();
+    let log = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(65), "{log}");
+    assert!(log.contains("absent.mp4"), "{log}");
+}
