@@ -135,6 +135,7 @@ pub(crate) async fn smallest(copier: &Copier, film: CheckedFilm) -> anyhow::Resu
 
 /// Fails if the header of one film shows that it cannot be transcoded. Returns its streams.
 fn check_header(tools: &Tools, film: &Path, settings: &Settings) -> Result<Streams, Failure> {
+    recipe::check_settings(settings)?;
     let streams = Streams::read(tools, film, &settings.tracks)?;
     if !streams.missing_tracks.is_empty() {
         streams::check_choice(tools, film, &settings.tracks)?;

@@ -232,6 +232,24 @@ def missing_encoder(case: Case) -> None:
     assert not (case.dir / "out").exists()
 
 
+def no_able_worker(case: Case) -> None:
+    """A picture that the encoder refuses fails one film, and an encoder that no worker has stops the batch."""
+    wrapper = case.base / "bin/ffmpeg"
+    refusal = """case "$*" in *' scale=256:144,setsar=1 '*) echo too small >&2; exit 1 ;; esac\nexec """
+    wrapper.write_text(wrapper.read_text().replace("exec ", refusal))
+    case.start_cluster(slots=2)
+    case.film("in/a.mp4")
+    case.film("in/b.mp4", more="-s 320x180")
+    command = case.start("--encoder-option=tune=film", "--at-once=1").ends(done=1, failed=1)
+    assert "with this size or depth" in command.text()
+    options = "--encoder=h264_absent", "--encoder-option=b=1M", "--at-once=1"
+    command = case.spawn(case.transcode, "run", "in", "--output=new", *options)
+    assert "lacks the encoder h264_absent" in command.exits(os.EX_UNAVAILABLE).text("err")
+    assert "0 failed, 2 unfinished" in command.text()
+    (cancel,) = re.findall(r"quorate (pipeline cancel .*)", command.text("err"))
+    case.spawn(case.quorate, *cancel.split()).exits(0)
+
+
 def skips(case: Case) -> None:
     """Only another content, other settings, a missing result or --again repeat a film."""
 
@@ -504,7 +522,7 @@ def pipeline(case: Case) -> None:
 
 QUICK = [folder, refusals, dry_run, foreign_file, batch_upgrade.upgrade, *batch_companions.QUICK, batch_copies.save_space]
 ALL = [*QUICK, late_foreign_file, ctrl_c, space, skips, edited_result, other_source, ladder, failed_check, damage]
-ALL += [obstacle, refused_space, full_disk, missing_encoder]
+ALL += [obstacle, refused_space, full_disk, missing_encoder, no_able_worker]
 ALL += [changing_source, report, one_film, lock, terminal, cluster, demand, at_once, from_bucket, to_bucket, pipeline]
 ALL += [*batch_library.ALL, *batch_companions.OTHERS, *batch_copies.ALL, batch_upgrade.upgrade_years_later]
 

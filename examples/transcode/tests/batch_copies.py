@@ -43,7 +43,7 @@ def save_space(case: Case) -> None:
     large = case.film("in/large.mkv", sound=True, more="-pix_fmt yuv444p -c:a eac3 -ac 6")
     options = "--copy-same-codec", "--only-if-smaller", "--audio-codec=copy"
     plan = forecast(case, *options)
-    assert plan.lines("copy") == ["in/same.mp4 → out/same.mp4 (new; it is H.264 already)"], plan.text()
+    assert plan.lines("copy") == ["in/same.mp4 → out/same.mp4 (new; it is H.264 already; as a file if that is smaller)"], plan.text()
     assert "its codec is vp8" in plan.text() and "2 to transcode, 1 to copy" in plan.text()
     case.start(*options).ends(done=3)
     case.check_encoded(small, large)
@@ -76,6 +76,37 @@ def same_codec(case: Case) -> None:
     case.start("--copy-same-codec", "--crf=30").ends(done=1, unchanged=3)
     case.check_encoded(other)
     case.start("--copy-same-codec", "--crf=30", "--ladder=72p").ends(done=4)
+
+
+def hidden_margins(case: Case) -> None:
+    """The copy of a Live Photo hides the same margins, with each version of ffmpeg."""
+    film = case.film("in/live.mov")
+    content = bytearray(film.path.read_bytes())
+    aperture = struct.pack(">I4s8i", 40, b"clap", 224, 1, 128, 1, -16, 2, 8, 2)
+    # The movie is at the end of the file, so no offset changes.
+    for kind in b"moov", b"trak", b"mdia", b"minf", b"stbl", b"stsd", b"avc1":
+        start = content.rindex(kind) - 4
+        (size,) = struct.unpack_from(">I", content, start)
+        struct.pack_into(">I", content, start, size + len(aperture))
+    film.path.write_bytes(content[: start + size] + aperture + content[start + size :])
+    assert "The video is copied" in case.start("--copy-same-codec").ends(done=1).text()
+    result = (case.dir / "out/live.mp4").read_bytes()
+    width, _, height, _, x, x_unit, y, y_unit = struct.unpack_from(">8i", result, result.index(b"clap") + 4)
+    assert (width, height, x / x_unit, y / y_unit) == (224, 128, -8, 4)
+
+
+def other_forms(case: Case) -> None:
+    """The copy of a file does not outlive a change of its source, and a line names a result in the other container."""
+    case.film("in/a.flv", more="-c:v flv -q:v 31")
+    case.film("in/b.mkv", more=SMALL)
+    case.start("--only-if-smaller").ends(done=2)
+    assert "a.flv" in case.results()
+    case.film("in/a.flv")
+    case.film("in/b.mkv")
+    case.start("--only-if-smaller", "--crf=40").ends(done=2)
+    assert case.results() == {"a.mp4", "b.mp4"}
+    assert "out/a.mp4 stays next to out/a.mkv" in case.start("--package=mkv").ends(done=2).text()
+    assert case.results() == {"a.mp4", "b.mp4", "a.mkv", "b.mkv"}
 
 
 def parameters_in_packets(case: Case) -> None:
@@ -125,7 +156,8 @@ def never_undone(case: Case) -> None:
     case.film("in/a.mkv", sound=True, more=f"-crf 51 {HLG}")
     for number, option in enumerate(["--ladder=128p", "--sdr", "--audio=none", "--package=hls"]):
         command = case.start("--only-if-smaller", "--crf=1", option, paths=f"in --output out{number}").ends(done=1)
-        assert ("copied" in command.text()) == (option == "--audio=none"), command.text()
+        assert ("are copied" in command.text()) == (option == "--audio=none"), command.text()
+        assert (f"not copied, because {option.split('=')[0]}" in command.text()) == (number < 2), command.text()
     assert probe(case.dir / "out0/a.mp4", "stream=height") == "128"
     assert probe(case.dir / "out1/a.mp4", "stream=color_transfer") == "bt709"
     assert probe(case.dir / "out2/a.mp4", "stream=codec_name", "a") == ""
@@ -159,6 +191,14 @@ def audio_copy(case: Case) -> None:
     assert "became AAC" in case.start("--audio-codec=copy", "--package=hls", paths="in/late.mkv -o hls").exits(0).text()
 
 
+def lossless_sound(case: Case) -> None:
+    """The TrueHD of a disc makes the film Matroska, and a dry run names a track that would become AAC."""
+    disc = case.film("in/disc.mkv", sound=True, more="-c:a truehd -ar 48000 -ac 2 -strict experimental")
+    case.start("--audio-codec=copy").ends(done=1)
+    check_copied(disc.path, case.dir / "out/disc.mkv", "a")
+    assert "audio track 1 (truehd) becomes AAC" in forecast(case, "--audio-codec=copy", "--package=mp4").text()
+
+
 def one_copy(case: Case) -> None:
     """One film is copied into the form that its name demands."""
     film = case.film("a.mp4", sound=True, more=SMALL)
@@ -188,4 +228,4 @@ def sdr(case: Case) -> None:
     assert not (case.dir / "new").exists()
 
 
-ALL = [same_codec, parameters_in_packets, only_if_smaller, never_undone, audio_copy, one_copy, sdr]
+ALL = [same_codec, hidden_margins, other_forms, lossless_sound, parameters_in_packets, only_if_smaller, never_undone, audio_copy, one_copy, sdr]

@@ -8,6 +8,7 @@ use super::record::Record;
 use super::tally::{Facts, State};
 use super::{Batch, is_refusal, local, refusal};
 use crate::destination::check_directory;
+use crate::ffmpeg::Unavailable;
 use crate::film::cause::Cause;
 use crate::film::copy::Copied;
 use crate::film::copy::film::{CheckedFilm, Copier};
@@ -45,6 +46,11 @@ impl Batch<'_> {
             self.encode(engine, task, &mut film).await
         })
         .await;
+        let outcome = match outcome {
+            // No worker has the encoder, so each further film would be copied and split in vain.
+            Err(error) if error.is::<Unavailable>() => return Err(error),
+            outcome => outcome,
+        };
         let can_continue = outcome.as_ref().is_err_and(|it| !is_refusal(it));
         self.screen.end(
             task.at,
@@ -239,49 +245,59 @@ impl Batch<'_> {
         let slot = task.slot(package, facts.copied);
         let mut settings = self.settings.clone();
         settings.accept_damage = verify::accepts_damage(checks);
-        let sha256 = content.sha256.clone();
         let mut record = Record::new(task.source, content, settings, Ok(facts.clone()));
         record.package = Some(package);
         order::set_file_times(dir, package, task.source.modified()?)?;
         self.screen
             .update(task.at, |row| self.name_result(row, slot));
-        self.output.deliver(slot, record, dir).await?;
-        if let Err(error) = self.remove_outdated(task, slot, &sha256).await {
+        self.output.deliver(slot, record.clone(), dir).await?;
+        if let Err(error) = self.remove_outdated(task, slot, &record).await {
             self.screen
                 .line(format_args!("An earlier result stays: {error:#}"));
         }
         Ok(facts)
     }
 
-    /// Removes the failures of a film that now has a good result, and its result in the other container if no option has asked
-    /// for that. `sha256` is the hash of the source, because the result of another film must stay.
+    /// Removes the failures of a film that now has a good result, and its results in other forms that this one replaces. Names those
+    /// that stay.
     async fn remove_outdated(
         &self,
         task: &Task<'_>,
-        current: &Slot,
-        sha256: &str,
+        slot: &Slot,
+        new: &Record,
     ) -> anyhow::Result<()> {
         for place in &task.places {
             self.output.remove(&place.failed).await?;
         }
-        let usual_slots = task.places.iter().map(|place| &place.good);
-        for slot in usual_slots
-            .chain(task.further_slot())
-            .filter(|slot| *slot != current)
-        {
-            let Some(record) = self.output.load(slot).await? else {
+        let mut slots = self.output.in_each_container(&task.places[0].good);
+        let further = task
+            .further_slot()
+            .filter(|further| !slots.contains(further));
+        slots.extend(further.cloned());
+        for other in slots.iter().filter(|other| *other != slot) {
+            let Some(old) = self.output.load(other).await? else {
                 continue;
             };
-            let is_replaced = if Some(slot) == task.further_slot() {
-                record.copied() == Some(Copied::File)
+            let is_copy =
+                |record: &Record| matches!(record.copied(), Some(Copied::File | Copied::Tracks));
+            let has_source = old.source == new.source;
+            // The result of another film must stay. The form of a copy changes with its source.
+            let is_of_film = old.content.sha256 == new.content.sha256
+                || has_source && (is_copy(&old) || is_copy(new));
+            let is_replaced = if task.places.iter().any(|place| place.good == *other) {
+                old.settings.package.is_none() || old.settings.package == self.settings.package
             } else {
-                record.settings.package.is_none()
-                    || record.settings.package == self.settings.package
+                old.copied() == Some(Copied::File) && task.further_slot() == Some(other)
             };
-            if is_replaced && record.content.sha256 == sha256 {
-                self.output.remove(slot).await?;
-                let [old, new] = [slot, current].map(|slot| shown(&self.output.as_named(slot)));
-                self.screen.line(format_args!("{new} replaces {old}"));
+            let [old_name, new_name] = [other, slot].map(|slot| shown(&self.output.as_named(slot)));
+            if is_of_film && is_replaced {
+                self.output.remove(other).await?;
+                self.screen
+                    .line(format_args!("{new_name} replaces {old_name}"));
+            } else if has_source && !self.output.existing(&other.name).await?.is_empty() {
+                self.screen.line(format_args!(
+                    "The earlier result {old_name} stays next to {new_name}"
+                ));
             }
         }
         Ok(())

@@ -34,7 +34,7 @@ pub struct Options {
     /// List what would be done, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Leave out the files and directories with this name or path, which can have wildcards; can be repeated
+    /// Leave out the files and directories with this name or path, such as Extras/ or '*sample*', in the same case; can be repeated
     #[arg(long, value_name = "PATTERN")]
     pub(crate) exclude: Vec<String>,
     /// Copy the files that have the name of a film, such as film.en.srt or film-poster.jpg, next to its result, and keep them up to date

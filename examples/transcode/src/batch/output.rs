@@ -150,6 +150,16 @@ impl Output {
             .collect()
     }
 
+    /// Returns the places of a file in MP4 and in Matroska, or only that of a directory.
+    pub(super) fn in_each_container(&self, slot: &Slot) -> Vec<Slot> {
+        if self.settings.is_directory() {
+            return vec![slot.clone()];
+        }
+        let in_container =
+            |package: Package| Slot::new(slot.name.with_extension(package.extension()));
+        [Package::Mp4, Package::Mkv].map(in_container).into()
+    }
+
     /// Returns the place for a copy of the file `source`, which keeps its extension. It can be one of the [`Self::places`].
     pub(super) fn file_copy(&self, stem: &Path, source: &Path) -> Option<Slot> {
         let mut name = stem.as_os_str().to_owned();

@@ -258,7 +258,7 @@ impl Tally {
             |row: &&Row| matches!(&row.state, State::Done(facts) if facts.copied.is_some());
         let copies = self.rows.iter().filter(is_new_copy).count();
         if copies > 0 {
-            text += &format!(", {copies} of the transcoded only copied");
+            text += &format!("; {copies} of the new results copied instead of encoded");
         }
         text + &self.left_alone()
     }

@@ -41,6 +41,7 @@ pub enum Codec {
     /// H.264 with x264
     H264,
     /// HEVC with x265
+    #[value(alias = "h265")]
     Hevc,
     /// AV1 with SVT-AV1
     Av1,
@@ -65,6 +66,15 @@ impl Codec {
             Self::Hevc => "HEVC",
             Self::Av1 => "AV1",
             Self::Vp9 => "VP9",
+        }
+    }
+
+    pub(crate) fn name_in_ffmpeg(self) -> &'static str {
+        match self {
+            Self::H264 => "h264",
+            Self::Hevc => "hevc",
+            Self::Av1 => "av1",
+            Self::Vp9 => "vp9",
         }
     }
 

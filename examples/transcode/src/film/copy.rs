@@ -7,7 +7,6 @@ pub(super) mod comparison;
 pub(crate) mod film;
 pub(crate) mod sound;
 
-use super::codec::Codec;
 use super::ladder;
 use super::losses;
 use super::property::Property;
@@ -88,7 +87,7 @@ pub(crate) fn undone_request(streams: &Streams, settings: &Settings) -> Option<&
 pub(crate) fn reason_to_encode(streams: &Streams, settings: &Settings) -> Option<String> {
     let renditions = ladder::renditions(&streams.video, settings);
     let is_progressive = (renditions.iter()).all(|rendition| rendition.fields.is_none());
-    if streams.codec != name_in_ffprobe(settings.codec) {
+    if streams.codec != settings.codec.name_in_ffmpeg() {
         Some(format!("its codec is {}", streams.codec))
     } else if let Some(request) = undone_request(streams, settings) {
         Some(request.to_owned())
@@ -120,6 +119,9 @@ impl Forecast {
         let mut reasons = Vec::new();
         if is_copy {
             reasons.push(format!("it is {} already", settings.codec.name()));
+            if settings.only_if_smaller {
+                reasons.push("as a file if that is smaller".to_owned());
+            }
         } else if settings.copy_same_codec {
             reasons.extend(reason_to_encode(streams, settings));
         } else if streams.video.appearance.is_tone_mapped {
@@ -127,6 +129,16 @@ impl Forecast {
         }
         if settings.only_if_smaller && !is_copy && undone_request(streams, settings).is_none() {
             reasons.push("copied if encoding does not save a tenth".to_owned());
+        }
+        if settings.audio_codec == AudioCodec::Copy {
+            let package = losses::package(streams, settings);
+            let tracks = streams.audio.iter().zip(1..);
+            for (track, number) in tracks.filter(|(track, _)| !holds(package, track)) {
+                reasons.push(format!(
+                    "audio track {number} ({}) becomes AAC",
+                    track.codec
+                ));
+            }
         }
         Self { is_copy, reasons }
     }
@@ -141,15 +153,6 @@ impl Forecast {
             return line;
         }
         format!("{line} ({})", reasons.join("; "))
-    }
-}
-
-fn name_in_ffprobe(codec: Codec) -> &'static str {
-    match codec {
-        Codec::H264 => "h264",
-        Codec::Hevc => "hevc",
-        Codec::Av1 => "av1",
-        Codec::Vp9 => "vp9",
     }
 }
 
@@ -168,6 +171,12 @@ fn holds(package: Package, track: &Track) -> bool {
 /// Whether `--audio-codec copy` applies to a track in a result of this form.
 pub(crate) fn is_sound_copied(settings: &Settings, package: Package, track: &Track) -> bool {
     settings.audio_codec == AudioCodec::Copy && holds(package, track)
+}
+
+/// Whether `--audio-codec copy` makes a film Matroska for this track. The PCM of a camera does not, because galleries read MP4.
+pub(super) fn needs_matroska(settings: &Settings, track: &Track) -> bool {
+    let is_of_camera = track.codec.starts_with("pcm_") && track.channels <= 2;
+    is_sound_copied(settings, Package::Mkv, track) && !holds(Package::Mp4, track) && !is_of_camera
 }
 
 /// Returns the note for the audio track with this number, which was to be copied and is not.

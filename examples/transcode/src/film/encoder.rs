@@ -13,7 +13,7 @@ mod trial;
 pub use limits::Shortcomings;
 pub(crate) use limits::{check_film, check_settings};
 pub use option::{ALLOW_ALL, ALLOW_VARIABLE, EncoderOption};
-pub(crate) use trial::{Obstacle, check_local, try_out};
+pub(crate) use trial::{Obstacle, check_local, try_out, try_small};
 
 use super::codec::Codec;
 use super::settings::is_default;

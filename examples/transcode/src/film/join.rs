@@ -337,10 +337,7 @@ impl Joiner<'_> {
         tool::run(command)?;
         if self.source.is_some() {
             // A copy keeps the packets that an edit list hides, so their number says nothing.
-            return match self.recipe.settings.package() {
-                Package::Mp4 => mp4::end_first_track(output, self.plan.length_us),
-                _ => Ok(()),
-            };
+            return self.complete_copy(output);
         }
         let frames = probe::count_packets(self.tools, output)?;
         match frames == self.plan.frames as usize {
@@ -350,6 +347,16 @@ impl Joiner<'_> {
                 self.plan.frames
             ))),
         }
+    }
+
+    /// Hides in a copied picture what its source hides.
+    fn complete_copy(&self, output: &Path) -> Result<(), Failure> {
+        if self.recipe.settings.package() != Package::Mp4 {
+            return Ok(());
+        }
+        mp4::end_first_track(output, self.plan.length_us)?;
+        let crop = self.plan.streams.video.appearance.crop;
+        crop.map_or(Ok(()), |crop| mp4::set_crop(output, crop))
     }
 }
 

@@ -1,6 +1,7 @@
 //! What each form of a result can hold, and which form a film gets if the user names none.
 
 use super::codec::Codec;
+use super::copy;
 use super::property::Property;
 use super::settings::{Package, Settings};
 use super::tracks::Track;
@@ -13,9 +14,12 @@ pub(crate) fn package(streams: &Streams, settings: &Settings) -> Package {
     let needs_matroska = |track: &Track| track.is_pictures() || has_overlap(track);
     let keeps_files = streams.properties.contains(&Property::Attachments)
         && !settings.tracks.lists(Property::Attachments);
+    let keeps_sound = (streams.audio.iter()).any(|track| copy::needs_matroska(settings, track));
     match settings.package {
         Some(package) => package,
-        None if keeps_files || streams.subtitles.iter().any(needs_matroska) => Package::Mkv,
+        None if keeps_files || keeps_sound || streams.subtitles.iter().any(needs_matroska) => {
+            Package::Mkv
+        }
         None => Package::Mp4,
     }
 }

@@ -1,6 +1,7 @@
 //! Reads and changes the boxes (ISO/IEC 14496-12) of MP4 files. Starting ffprobe for each chunk would take longer than
 //! encoding a short one, and ffmpeg cannot read or write all tags.
 
+mod aperture;
 mod edit;
 mod free_form;
 mod gallery;
@@ -8,6 +9,7 @@ mod metadata;
 mod rewrite;
 mod samples;
 
+pub(super) use aperture::set_crop;
 pub(super) use edit::end_first_track;
 pub use free_form::FreeFormTags;
 pub(crate) use gallery::GalleryTags;

@@ -163,6 +163,15 @@ pub(crate) fn check_settings(settings: &Settings) -> Result<(), Failure> {
     if settings.crf.is_some_and(|crf| crf > crf_max) {
         return refuse(format!("the highest --crf of {name} is {crf_max}"));
     }
+    // A batch would take the word for a language that no film has.
+    if settings.tracks.audio == "copy" {
+        return refuse(
+            "--audio selects tracks; to copy the sound, use --audio-codec copy".to_owned(),
+        );
+    }
+    if settings.tracks.subtitles == "copy" {
+        return refuse("--subtitles selects tracks; leave it out to keep all of them".to_owned());
+    }
     encoder::check_settings(settings)
 }
 

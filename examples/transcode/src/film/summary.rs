@@ -42,6 +42,10 @@ pub struct Summary {
     #[doc(hidden)]
     #[serde(default)]
     pub lacks_copy: bool,
+    /// The request that such a copy would undo.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub kept_request: Option<String>,
 }
 
 impl Summary {
@@ -56,6 +60,7 @@ impl Summary {
             copied_audio: Vec::new(),
             copy: None,
             lacks_copy: false,
+            kept_request: None,
         }
     }
 
@@ -114,7 +119,11 @@ impl Summary {
                 .collect();
         }
         let mut notes = self.recipe.notes();
-        if self.lacks_copy {
+        if let Some(request) = &self.kept_request {
+            notes.push(format!(
+                "Encoding does not save a tenth, but the film is not copied, because {request}."
+            ));
+        } else if self.lacks_copy {
             notes.push(
                 "Encoding does not save a tenth, but no exact copy of the chosen tracks fits the container.".to_owned(),
             );

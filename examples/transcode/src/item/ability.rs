@@ -9,6 +9,8 @@ use crate::film::recipe::Recipe;
 
 /// The start of the line with which a worker returns a job. The reason follows.
 const RETURNED: &str = "this worker cannot encode the film: ";
+/// The start of a reason that does not apply to other films.
+const ONLY_THIS_FILM: &str = "with this size or depth, ";
 
 /// Returns the line with which the worker returns the job, if it cannot use its encoder or does not accept an option. `allowed`
 /// are the keys that the operator allows besides the harmless ones. A worker must call this before [`run`](super::run).
@@ -27,7 +29,15 @@ pub fn obstacle(tools: &Tools, contract: &Contract, allowed: &[String]) -> Optio
         allowed,
     )
     .err()?;
-    Some(format!("{RETURNED}{obstacle}"))
+    Some(match encoder::try_small(tools, settings, allowed) {
+        Ok(()) => format!("{RETURNED}{ONLY_THIS_FILM}{obstacle}"),
+        Err(general) => format!("{RETURNED}{general}"),
+    })
+}
+
+/// Whether the worker that has given this reason can encode other films with the same options.
+pub(crate) fn concerns_one_film(reason: &str) -> bool {
+    reason.starts_with(ONLY_THIS_FILM)
 }
 
 /// Like [`obstacle`], for a job that has failed because ffmpeg lacks its encoder.

@@ -115,8 +115,8 @@ impl Returns {
         self.warning_time = self.warning_time.map(|_| Instant::now() + WARNING_DELAY);
     }
 
-    /// Offers returned jobs again, and fails if no worker can do them.
-    pub(super) async fn look(&mut self, film: &Film, view: &RunView) -> Result<(), Unavailable> {
+    /// Offers returned jobs again, and fails if no worker can do them. The error is [`Unavailable`] if it applies to all films.
+    pub(super) async fn look(&mut self, film: &Film, view: &RunView) -> anyhow::Result<()> {
         let counts = || view.stages.iter().map(|stage| stage.counts);
         if counts().all(|counts| counts.delayed == 0) || Instant::now() < self.next_look {
             return Ok(());
@@ -133,14 +133,28 @@ impl Returns {
         match self.round.next_step(&workers) {
             Step::Offer if counts().all(|counts| counts.ready == 0) => offer(film, &jobs).await,
             Step::Offer | Step::Wait => {}
-            Step::Fail => {
-                return Err(Unavailable::new(format!(
-                    "no worker can encode the film ({}); start one that can and repeat the command, or change the options",
-                    self.round.describe()
-                )));
-            }
+            Step::Fail => return Err(self.failure(film)),
         }
         Ok(())
+    }
+
+    fn failure(&self, film: &Film) -> anyhow::Error {
+        let text = format!(
+            "no worker can encode the film ({}); start one that can and repeat the command, or change the options. \
+             Its jobs wait for such a worker until you run: quorate pipeline cancel {} {}",
+            self.round.describe(),
+            film.name,
+            film.run.id()
+        );
+        if self
+            .round
+            .reasons
+            .values()
+            .any(|reason| ability::concerns_one_film(reason))
+        {
+            return anyhow::anyhow!(text);
+        }
+        Unavailable::new(text).into()
     }
 
     /// Records the returns of the first delayed jobs, and returns the jobs that have one.

@@ -118,7 +118,13 @@ fn a_local_command_refuses_an_unusable_choice_before_any_work() {
         ("--encoder hevc_vaapi", 2, "on a GPU"),
         ("--encoder-option tune=none", 69, "cannot open the encoder"),
         ("--encoder-option x264-params=typo=1", 69, "would ignore"),
-        ("--encoder-option cpu-used=1", 69, "would ignore"),
+        ("--encoder-option cpu-used=1", 69, "no option cpu-used"),
+        (
+            "--codec h265 --encoder-option ctu=16",
+            69,
+            "x265-params=ctu=16",
+        ),
+        ("--audio copy", 65, "--audio-codec copy"),
     ] {
         let mut command = Command::new(BINARY);
         command.current_dir(dir.path()).env("PATH", search_path());

@@ -75,6 +75,12 @@ impl Copier {
 
     /// Applies `--only-if-smaller` to a result that has passed its checks.
     pub(crate) fn smallest(&self, mut film: CheckedFilm) -> Result<CheckedFilm, Failure> {
+        let request = super::undone_request(&film.summary.plan.streams, &self.settings);
+        // The size of a directory says nothing about that of a rendition.
+        if request.is_some() && self.settings.only_if_smaller && !self.settings.is_directory() {
+            let is_large = !super::saves_enough(film.bytes()?, file_size(&self.source)?);
+            film.summary.kept_request = request.filter(|_| is_large).map(str::to_owned);
+        }
         let summary = &film.summary;
         if !is_too_large(
             &self.tools,

@@ -13,6 +13,13 @@ const CODECS: [(&str, Codec); 6] = [
 ];
 /// The ends of the names of encoders that take only frames in the memory of a GPU.
 const GPU_FRAMES: [&str; 3] = ["_vaapi", "_vulkan", "_d3d12va"];
+/// The starts of the names in HandBrake, and the ends of those in ffmpeg.
+const HANDBRAKE_NAMES: [(&str, &str); 4] = [
+    ("nvenc_", "nvenc"),
+    ("qsv_", "qsv"),
+    ("vce_", "amf"),
+    ("vt_", "videotoolbox"),
+];
 
 /// Encoders that have the same options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +79,11 @@ pub(super) fn codec_of(name: &str) -> Result<Codec, String> {
             codec.name()
         ));
     }
+    if let Some(own) = name_in_ffmpeg(name, *codec) {
+        return Err(format!(
+            "ffmpeg has no encoder with the name {name}; use {own}"
+        ));
+    }
     if GPU_FRAMES.iter().any(|end| name.ends_with(end)) {
         return Err(format!(
             "{name} takes only frames that are on a GPU; use an encoder that takes them from memory, \
@@ -85,6 +97,14 @@ pub(super) fn codec_of(name: &str) -> Result<Codec, String> {
         ));
     }
     Ok(*codec)
+}
+
+/// Returns the right name for one of HandBrake, or for one that begins with `h265_`.
+fn name_in_ffmpeg(name: &str, codec: Codec) -> Option<String> {
+    let mut names = HANDBRAKE_NAMES.iter();
+    let of_handbrake = names.find_map(|(start, end)| name.starts_with(start).then_some(*end));
+    let end = of_handbrake.or(name.strip_prefix("h265_"))?;
+    Some(format!("{}_{end}", codec.name_in_ffmpeg()))
 }
 
 /// Whether ffmpeg reads the text as one plain name.
@@ -124,6 +144,9 @@ mod tests {
             ("copy", "not an encoder for"),
             ("-h264", "not an encoder for"),
             ("x265", "is libx265"),
+            ("nvenc_h265", "use hevc_nvenc"),
+            ("h265_qsv", "use hevc_qsv"),
+            ("vt_h264", "use h264_videotoolbox"),
             ("h264_vaapi", "on a GPU"),
             ("av1_vulkan", "on a GPU"),
             ("libx264rgb", "RGB"),

@@ -35,7 +35,7 @@ const GENERAL: [&str; 3] = [
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {
     #[error(
-        "it does not know --encoder-option {option} as harmless; its operator can allow that with \
+        "it does not know --encoder-option {option} as harmless; if it is spelled right, its operator can allow that with \
          `transcode item --allow-encoder-option {key}`"
     )]
     NotAllowed { key: String, option: String },
@@ -47,6 +47,12 @@ pub(crate) enum Obstacle {
         "its encoder {name} has no constant quality; give it a bit rate, as in --encoder-option b=5M"
     )]
     NeedsBitRate { name: String },
+    #[error("its encoder {name} has no option {key}; {advice}")]
+    UnknownOption {
+        name: String,
+        key: String,
+        advice: String,
+    },
     #[error("its encoder {name} would ignore a setting: {said}")]
     Ignored { name: String, said: String },
 }
@@ -71,8 +77,11 @@ pub(crate) fn try_out(
     match encode_picture(tools, settings, renditions, is_deep) {
         Ok(warnings) => {
             let is_ignored = |line: &&String| IGNORED.iter().any(|words| line.contains(words));
-            let said = warnings.iter().find(is_ignored).map(|line| cause_in(line));
-            said.map_or(Ok(()), |said| Err(Obstacle::Ignored { name, said }))
+            let Some(line) = warnings.iter().find(is_ignored) else {
+                return Ok(());
+            };
+            let said = cause_in(line);
+            Err(unknown_option(settings, line).unwrap_or(Obstacle::Ignored { name, said }))
         }
         // The error can instead be about an option of the missing encoder.
         Err(_) if ffmpeg::has_encoder(tools, &name) == Ok(false) => Err(Obstacle::Missing { name }),
@@ -81,9 +90,38 @@ pub(crate) fn try_out(
         }
         Err(failure) => {
             let said = cause_in(&failure.to_string());
-            Err(Obstacle::Unusable { name, said })
+            Err(unknown_option(settings, &said).unwrap_or(Obstacle::Unusable { name, said }))
         }
     }
+}
+
+/// Like [`try_out`], with a picture that every encoder takes.
+pub(crate) fn try_small(
+    tools: &Tools,
+    settings: &Settings,
+    allowed: &[String],
+) -> Result<(), Obstacle> {
+    try_out(tools, settings, &[small(settings)], false, allowed)
+}
+
+/// Finds the option in an error that no encoder has it, or in a warning that only other encoders do.
+fn unknown_option(settings: &Settings, said: &str) -> Option<Obstacle> {
+    let option = settings.encoder.options.iter().find(|option| {
+        let key = &option.key;
+        said.contains(&format!("Unrecognized option '{key}:v'"))
+            || said.contains(&format!("AVOption {key} "))
+    })?;
+    let name = settings.encoder.name(settings.codec).to_owned();
+    let mut advice = format!("`ffmpeg -h encoder={name}` lists its options");
+    if let Some(library @ ("x264" | "x265" | "svtav1")) = name.strip_prefix("lib") {
+        let parameter = String::from(option.clone());
+        advice += &format!(", and others are written as {library}-params={parameter}");
+    }
+    Some(Obstacle::UnknownOption {
+        name,
+        key: option.key.clone(),
+        advice,
+    })
 }
 
 /// Returns the words of ffmpeg without the general ones that follow the cause.
@@ -99,7 +137,7 @@ pub(crate) fn check_local(tools: &Tools, settings: &Settings) -> anyhow::Result<
     }
     super::check_settings(settings)?;
     let allowed = [super::ALLOW_ALL.to_owned()];
-    try_out(tools, settings, &[small(settings)], false, &allowed).map_err(|obstacle| {
+    try_small(tools, settings, &allowed).map_err(|obstacle| {
         Unavailable::new(format!(
             "this host cannot encode with these options: {obstacle}"
         ))
