@@ -41,6 +41,8 @@ pub use error::{DeadJob, Error, ErrorKind};
 pub use event::{Event, EventKind};
 pub use hashes::FileHash;
 #[doc(inline)]
+pub use inputs::excluded_by;
+#[doc(inline)]
 pub use local::LocalHost;
 pub use quorate_core::error::{Hint, Reason};
 #[doc(no_inline)]

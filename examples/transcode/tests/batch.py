@@ -520,7 +520,15 @@ def pipeline(case: Case) -> None:
     assert frames == [it.rate * it.seconds for it in films], f"{case.results()} have {frames} frames"
 
 
-QUICK = [folder, refusals, dry_run, foreign_file, batch_upgrade.upgrade, *batch_companions.QUICK, batch_copies.save_space]
+QUICK = [
+    folder,
+    refusals,
+    dry_run,
+    foreign_file,
+    batch_upgrade.upgrade,
+    *batch_companions.QUICK,
+    batch_copies.save_space,
+]
 ALL = [*QUICK, late_foreign_file, ctrl_c, space, skips, edited_result, other_source, ladder, failed_check, damage]
 ALL += [obstacle, refused_space, full_disk, missing_encoder, no_able_worker]
 ALL += [changing_source, report, one_film, lock, terminal, cluster, demand, at_once, from_bucket, to_bucket, pipeline]

@@ -43,7 +43,9 @@ def save_space(case: Case) -> None:
     large = case.film("in/large.mkv", sound=True, more="-pix_fmt yuv444p -c:a eac3 -ac 6")
     options = "--copy-same-codec", "--only-if-smaller", "--audio-codec=copy"
     plan = forecast(case, *options)
-    assert plan.lines("copy") == ["in/same.mp4 → out/same.mp4 (new; it is H.264 already; as a file if that is smaller)"], plan.text()
+    assert plan.lines("copy") == [
+        "in/same.mp4 → out/same.mp4 (new; it is H.264 already; as a file if that is smaller)"
+    ], plan.text()
     assert "its codec is vp8" in plan.text() and "2 to transcode, 1 to copy" in plan.text()
     case.start(*options).ends(done=3)
     case.check_encoded(small, large)
@@ -228,4 +230,15 @@ def sdr(case: Case) -> None:
     assert not (case.dir / "new").exists()
 
 
-ALL = [same_codec, hidden_margins, other_forms, lossless_sound, parameters_in_packets, only_if_smaller, never_undone, audio_copy, one_copy, sdr]
+ALL = [
+    same_codec,
+    hidden_margins,
+    other_forms,
+    lossless_sound,
+    parameters_in_packets,
+    only_if_smaller,
+    never_undone,
+    audio_copy,
+    one_copy,
+    sdr,
+]

@@ -35,11 +35,19 @@ pub(super) fn excluded_files(
     Ok(excluded)
 }
 
-/// Returns the paths that match one pattern of `--exclude`. Each path comes with the root of its argument, and need not exist.
+/// Returns the paths that match one pattern of `--exclude`. Each path comes with the directory in which it was found, and need not exist.
+///
+/// ```
+/// use std::path::Path;
+///
+/// let [kept, extra] = ["films/a.mkv", "films/extras/b.mkv"].map(Path::new);
+/// let files = [kept, extra].map(|file| (file, Path::new("films")));
+/// assert_eq!(quorate_runner::excluded_by("extras/", &files)?, [extra]);
+/// # Ok::<(), quorate_runner::Error>(())
+/// ```
 ///
 /// # Errors
 /// Fails if the pattern is empty or too large, or if the current directory is unknown.
-#[doc(hidden)]
 pub fn excluded_by<'a>(pattern: &str, files: &[(&'a Path, &Path)]) -> Result<Vec<&'a Path>> {
     let files = candidates(files, &Here::new()?);
     let found = matching(pattern, &files);

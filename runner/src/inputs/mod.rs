@@ -16,7 +16,6 @@ pub mod source;
 pub mod template;
 pub mod upload;
 
-#[doc(hidden)]
 pub use exclusion::excluded_by;
 pub use items::Items;
 pub use jobs::Jobs;

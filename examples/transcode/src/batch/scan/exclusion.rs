@@ -4,7 +4,7 @@ use super::{Found, Source};
 use crate::batch::file::shown;
 use crate::batch::refusal;
 use quorate_core::text::on_one_line;
-use quorate_runner::inputs::excluded_by;
+use quorate_runner::excluded_by;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

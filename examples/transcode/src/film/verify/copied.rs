@@ -9,6 +9,7 @@ use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
 use crate::film::appearance::Appearance;
 use crate::film::copy::comparison::Files;
+use crate::film::ratio::Ratio;
 use crate::film::settings::Settings;
 use crate::film::summary::Summary;
 use crate::film::sync::{self, Miniature};
@@ -116,7 +117,7 @@ fn miniatures(
 
 /// Fails if the result lacks or changes a statement about the display that miniatures do not show.
 fn same_display(seen: &Appearance, source: &Appearance) -> Check {
-    let shape = |appearance: &Appearance| appearance.pixel_shape.map_or(1.0, |shape| shape.value());
+    let shape = |appearance: &Appearance| appearance.pixel_shape.map_or(1.0, Ratio::value);
     let keeps = |seen: &Option<String>, source: &Option<String>| source.is_none() || seen == source;
     let has_metadata = |appearance: &Appearance| {
         (
