@@ -25,8 +25,9 @@ pub(super) fn excluded_files(
         .iter()
         .filter_map(|(input, root)| Some((input.file.as_ref()?.path.as_path(), root.as_path())));
     let files: Vec<(&Path, &Path)> = files.collect();
+    let files = candidates(&files, &Here::new()?);
     for pattern in patterns {
-        let found = excluded_by(pattern, &files)?;
+        let found = matching_paths(pattern, &files)?;
         if found.is_empty() {
             events.warn(format_args!("--exclude {pattern:?} matches no input"));
         }
@@ -49,8 +50,11 @@ pub(super) fn excluded_files(
 /// # Errors
 /// Fails if the pattern is empty or too large, or if the current directory is unknown.
 pub fn excluded_by<'a>(pattern: &str, files: &[(&'a Path, &Path)]) -> Result<Vec<&'a Path>> {
-    let files = candidates(files, &Here::new()?);
-    let found = matching(pattern, &files);
+    matching_paths(pattern, &candidates(files, &Here::new()?))
+}
+
+fn matching_paths<'a>(pattern: &str, files: &[Candidate<'a>]) -> Result<Vec<&'a Path>> {
+    let found = matching(pattern, files);
     let found = found.map_err(|error| Error::usage(format!("--exclude {pattern:?}: {error}")))?;
     Ok(found.into_iter().map(|file| file.path).collect())
 }

@@ -3,14 +3,12 @@
 use super::decide::Task;
 use super::engine::Engine;
 use super::file::{Content, File, shown};
-use super::output::Slot;
 use super::record::Record;
 use super::tally::{Facts, State};
 use super::{Batch, is_refusal, local, refusal};
 use crate::destination::check_directory;
 use crate::ffmpeg::Unavailable;
 use crate::film::cause::Cause;
-use crate::film::copy::Copied;
 use crate::film::copy::film::{CheckedFilm, Copier};
 use crate::film::plan::CHUNK_SECONDS;
 use crate::film::verify::{self, Check, Verified};
@@ -256,51 +254,6 @@ impl Batch<'_> {
                 .line(format_args!("An earlier result stays: {error:#}"));
         }
         Ok(facts)
-    }
-
-    /// Removes the failures of a film that now has a good result, and its results in other forms that this one replaces. Names those
-    /// that stay.
-    async fn remove_outdated(
-        &self,
-        task: &Task<'_>,
-        slot: &Slot,
-        new: &Record,
-    ) -> anyhow::Result<()> {
-        for place in &task.places {
-            self.output.remove(&place.failed).await?;
-        }
-        let mut slots = self.output.in_each_container(&task.places[0].good);
-        let further = task
-            .further_slot()
-            .filter(|further| !slots.contains(further));
-        slots.extend(further.cloned());
-        for other in slots.iter().filter(|other| *other != slot) {
-            let Some(old) = self.output.load(other).await? else {
-                continue;
-            };
-            let is_copy =
-                |record: &Record| matches!(record.copied(), Some(Copied::File | Copied::Tracks));
-            let has_source = old.source == new.source;
-            // The result of another film must stay. The form of a copy changes with its source.
-            let is_of_film = old.content.sha256 == new.content.sha256
-                || has_source && (is_copy(&old) || is_copy(new));
-            let is_replaced = if task.places.iter().any(|place| place.good == *other) {
-                old.settings.package.is_none() || old.settings.package == self.settings.package
-            } else {
-                old.copied() == Some(Copied::File) && task.further_slot() == Some(other)
-            };
-            let [old_name, new_name] = [other, slot].map(|slot| shown(&self.output.as_named(slot)));
-            if is_of_film && is_replaced {
-                self.output.remove(other).await?;
-                self.screen
-                    .line(format_args!("{new_name} replaces {old_name}"));
-            } else if has_source && !self.output.existing(&other.name).await?.is_empty() {
-                self.screen.line(format_args!(
-                    "The earlier result {old_name} stays next to {new_name}"
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// Records a failure that the film causes, so that the next command does not encode it again. Keeps the files of a `result`

@@ -16,6 +16,7 @@ mod film;
 mod local;
 mod names;
 mod options;
+mod outdated;
 mod output;
 mod pictures;
 mod record;

@@ -98,6 +98,11 @@ impl Record {
         self.outcome.as_ref().ok()?.copied
     }
 
+    /// Whether `--only-if-smaller` has made the result a copy.
+    pub(super) fn is_copy_for_size(&self) -> bool {
+        matches!(self.copied(), Some(Copied::Tracks | Copied::File))
+    }
+
     /// Returns the reason of a failure that these settings would repeat. A further permission may end it.
     pub(super) fn failure_with(&self, settings: &Settings) -> Option<&str> {
         let would_repeat = !self.is_old() && stated(&self.settings) == stated(settings);
@@ -165,6 +170,10 @@ pub(super) fn essence(settings: &Settings) -> Settings {
     stated(settings).with_package(settings.package())
 }
 
+/// The reasons why a file in the output is not replaced.
+pub(super) const EDITED: &str = "was changed after it was written";
+pub(super) const FOREIGN: &str = "exists, and no batch has written it";
+
 /// Fails if an existing file whose name `is_needed` is not among the `own` files of the record.
 pub(super) fn check_replaceable(
     record: Option<&Record>,
@@ -178,10 +187,8 @@ pub(super) fn check_replaceable(
     else {
         return Ok(());
     };
-    let why = match record.is_some_and(|it| it.files.contains_key(name)) {
-        true => "was changed after it was written",
-        false => "exists, and no batch has written it",
-    };
+    let is_edited = record.is_some_and(|record| record.files.contains_key(name));
+    let why = if is_edited { EDITED } else { FOREIGN };
     let name = shown(&file.location());
     Err(Cause::NameTaken
         .refusal(format_args!("{name} {why}"))

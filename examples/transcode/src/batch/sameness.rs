@@ -79,7 +79,7 @@ impl Effect {
 fn for_any_film(settings: &Settings) -> Settings {
     let neutral = Settings::default();
     // With a bit rate, any --crf selects another kind of encoding.
-    let has_rate = settings.ladder.iter().any(|rung| rung.kbps.is_some());
+    let has_rate = settings.has_bit_rates();
     let default_crf = (!has_rate).then_some(settings.codec.crf().0);
     Settings {
         ladder: neutral.ladder,
@@ -191,8 +191,7 @@ fn streams_if_same(
     }
     let package = losses::package(&now, settings);
     // The source has decided the form of a copy, within the limits of the options.
-    let has_own_form = matches!(record.copied(), Some(Copied::Tracks | Copied::File))
-        && record.settings.package == settings.package;
+    let has_own_form = record.is_copy_for_size() && record.settings.package == settings.package;
     let stored_package = if has_own_form {
         package
     } else {

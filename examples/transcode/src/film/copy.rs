@@ -5,7 +5,10 @@
 
 pub(super) mod comparison;
 pub(crate) mod film;
+mod forecast;
 pub(crate) mod sound;
+
+pub(crate) use forecast::Forecast;
 
 use super::ladder;
 use super::losses;
@@ -72,7 +75,7 @@ pub(crate) fn undone_request(streams: &Streams, settings: &Settings) -> Option<&
         Some("--ladder has several sizes")
     } else if (renditions.iter()).any(|rendition| (rendition.width, rendition.height) != size) {
         Some("--ladder changes its size")
-    } else if settings.ladder.iter().any(|rung| rung.kbps.is_some()) {
+    } else if settings.has_bit_rates() {
         Some("--ladder has a bit rate")
     } else if appearance.is_tone_mapped && settings.tracks.sdr {
         Some("--sdr changes its colors")
@@ -103,57 +106,6 @@ pub(crate) fn reason_to_encode(streams: &Streams, settings: &Settings) -> Option
 /// Whether `--copy-same-codec` applies to a film.
 pub(crate) fn is_picture_copied(streams: &Streams, settings: &Settings) -> bool {
     settings.copy_same_codec && reason_to_encode(streams, settings).is_none()
-}
-
-/// What a dry run says about the picture of a film.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Forecast {
-    pub(crate) is_copy: bool,
-    /// Why, if an option lets it depend on the film.
-    pub(crate) reasons: Vec<String>,
-}
-
-impl Forecast {
-    pub(crate) fn new(streams: &Streams, settings: &Settings) -> Self {
-        let is_copy = is_picture_copied(streams, settings);
-        let mut reasons = Vec::new();
-        if is_copy {
-            reasons.push(format!("it is {} already", settings.codec.name()));
-            if settings.only_if_smaller {
-                reasons.push("as a file if that is smaller".to_owned());
-            }
-        } else if settings.copy_same_codec {
-            reasons.extend(reason_to_encode(streams, settings));
-        } else if streams.video.appearance.is_tone_mapped {
-            reasons.push("its colors become SDR".to_owned());
-        }
-        if settings.only_if_smaller && !is_copy && undone_request(streams, settings).is_none() {
-            reasons.push("copied if encoding does not save a tenth".to_owned());
-        }
-        if settings.audio_codec == AudioCodec::Copy {
-            let package = losses::package(streams, settings);
-            let tracks = streams.audio.iter().zip(1..);
-            for (track, number) in tracks.filter(|(track, _)| !holds(package, track)) {
-                reasons.push(format!(
-                    "audio track {number} ({}) becomes AAC",
-                    track.codec
-                ));
-            }
-        }
-        Self { is_copy, reasons }
-    }
-
-    /// Returns the line of a dry run. `occasion` is the reason why the film needs work at all.
-    pub(crate) fn line(&self, source: &str, result: &str, occasion: Option<&str>) -> String {
-        let action = if self.is_copy { "copy" } else { "transcode" };
-        let reasons = self.reasons.iter().map(String::as_str);
-        let reasons: Vec<&str> = occasion.into_iter().chain(reasons).collect();
-        let line = format!("{action:10} {source} → {result}");
-        if reasons.is_empty() {
-            return line;
-        }
-        format!("{line} ({})", reasons.join("; "))
-    }
 }
 
 /// Whether a result in this form can hold an audio track as it is. Segments are for browsers, which all play only AAC-LC.
@@ -211,12 +163,7 @@ fn package_for_tracks(streams: &Streams, settings: &Settings) -> Package {
 mod tests {
     use super::*;
     use crate::film::appearance::FieldOrder;
-    use clap::{Args as _, FromArgMatches as _};
-
-    fn settings(options: &str) -> Settings {
-        let command = Settings::augment_args(clap::Command::new("run").no_binary_name(true));
-        Settings::from_arg_matches(&command.get_matches_from(options.split_whitespace())).unwrap()
-    }
+    use crate::film::settings::parsed as settings;
 
     fn hevc_720p() -> Streams {
         let video = serde_json::json!({

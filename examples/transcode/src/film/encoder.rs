@@ -10,6 +10,7 @@ mod limits;
 mod option;
 mod trial;
 
+pub use family::codec_of;
 pub use limits::Shortcomings;
 pub(crate) use limits::{check_film, check_settings};
 pub use option::{ALLOW_ALL, ALLOW_VARIABLE, EncoderOption};
@@ -74,25 +75,13 @@ impl EncoderChoice {
     }
 }
 
-/// Returns the codec that an encoder writes. Fails with advice if the transcoder cannot use the encoder.
-pub fn codec_of(name: &str) -> Result<Codec, String> {
-    family::codec_of(name)
-}
-
 fn parse_name(name: &str) -> Result<String, String> {
     codec_of(name).map(|_| name.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::film::settings::Settings;
-    use clap::{Args as _, FromArgMatches as _};
-
-    pub(super) fn settings(options: &str) -> Settings {
-        let command = Settings::augment_args(clap::Command::new("run").no_binary_name(true));
-        let matches = command.try_get_matches_from(options.split_whitespace());
-        Settings::from_arg_matches(&matches.unwrap()).unwrap()
-    }
+    use crate::film::settings::{Settings, parsed as settings};
 
     #[test]
     fn only_a_choice_is_stored() {

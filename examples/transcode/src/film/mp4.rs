@@ -65,8 +65,7 @@ impl Header {
         parse(path, |file, bytes| {
             let (_, movie) = top_level(file, bytes).find(|(kind, _)| kind == b"moov")?;
             let movie = content(file, &movie)?;
-            let mut path = [b"trak", b"mdia", b"minf", b"stbl"].into_iter();
-            let table = path.try_fold(&movie[..], find)?;
+            let table = sample_table(&movie)?;
             let (_, entry) = children(find(table, b"stsd")?.get(8..)?).next()?;
             let (kind, configuration) = children(entry.get(VISUAL_ENTRY_BYTES..)?)
                 .find(|(kind, _)| [b"avcC", b"hvcC", b"av1C", b"vpcC"].contains(&kind))?;
@@ -242,16 +241,27 @@ fn end_s(header: &[u8], movie: &[u8]) -> Option<f64> {
         1 => u64::from_be_bytes(at(header, 28)?),
         _ => u32::from_be_bytes(at(header, 20)?).into(),
     };
-    let movie_header = find(movie, b"mvhd")?;
-    let offset = if movie_header.first() == Some(&1) {
-        20
-    } else {
-        12
-    };
-    let timescale = u32::from_be_bytes(at(movie_header, offset)?);
+    let timescale = movie_timescale(movie)?;
     // All bits are set if the duration is unknown.
     let is_known = ticks != u64::MAX && ticks != u64::from(u32::MAX) && timescale > 0;
     is_known.then(|| ticks as f64 / f64::from(timescale))
+}
+
+/// Returns the ticks in a second for the durations of a movie and of its edits. Version 1 of its header has longer times.
+fn movie_timescale(movie: &[u8]) -> Option<u32> {
+    let header = find(movie, b"mvhd")?;
+    let offset = if header.first() == Some(&1) { 20 } else { 12 };
+    Some(u32::from_be_bytes(at(header, offset)?))
+}
+
+/// Returns the box with the tables of the samples of the first track.
+fn sample_table(movie: &[u8]) -> Option<&[u8]> {
+    let path = [b"trak", b"mdia", b"minf", b"stbl"];
+    path.into_iter().try_fold(movie, find)
+}
+
+fn unexpected_header() -> Failure {
+    Failure::machine("ffmpeg wrote an unexpected header")
 }
 
 /// Returns the box that describes the first samples of a track.
@@ -311,7 +321,7 @@ fn overwrite(
 ) -> Result<(), Failure> {
     let (start, movie) = movie(path)?;
     let (old, new) = (change(&movie).filter(|(old, new)| old.len() == new.len()))
-        .ok_or_else(|| Failure::machine("ffmpeg wrote an unexpected header"))?;
+        .ok_or_else(unexpected_header)?;
     let offset = start + (old.as_ptr().addr() - movie.as_ptr().addr()) as u64;
     (File::options().write(true).open(path))
         .and_then(|file| file.write_all_at(&new, offset))

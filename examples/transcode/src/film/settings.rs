@@ -188,6 +188,11 @@ impl Settings {
             || !is_default(&self.encoder)
     }
 
+    /// Whether `--ladder` has bit rates.
+    pub(crate) fn has_bit_rates(&self) -> bool {
+        self.ladder.iter().any(|rung| rung.kbps.is_some())
+    }
+
     /// Whether the result is a directory and not a file.
     pub fn is_directory(&self) -> bool {
         self.package().is_stream() || self.ladder.len() > 1
@@ -199,4 +204,12 @@ impl Default for Settings {
         let matches = Self::augment_args(clap::Command::new("")).get_matches_from([""]);
         Self::from_arg_matches(&matches).expect("no option is required")
     }
+}
+
+/// Returns the settings for these options of a command line.
+#[cfg(test)]
+pub(super) fn parsed(options: &str) -> Settings {
+    let command = Settings::augment_args(clap::Command::new("run").no_binary_name(true));
+    let matches = command.try_get_matches_from(options.split_whitespace());
+    Settings::from_arg_matches(&matches.unwrap()).unwrap()
 }

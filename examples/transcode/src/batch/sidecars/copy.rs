@@ -8,6 +8,7 @@ use super::record::{self, Name, Owner, Record};
 use super::{Outcome, Request};
 use crate::batch::Batch;
 use crate::batch::file::{Content, File};
+use crate::batch::record::{EDITED, FOREIGN};
 use crate::order::set_file_time;
 use anyhow::ensure;
 use std::path::Path;
@@ -111,8 +112,8 @@ impl Batch<'_> {
         Ok(match occupant {
             Occupant::Nothing => None,
             Occupant::Own => Some(Outcome::Removed),
-            Occupant::Edited => Some(Outcome::Kept(plan::EDITED)),
-            Occupant::Foreign => Some(Outcome::Kept(plan::FOREIGN)),
+            Occupant::Edited => Some(Outcome::Kept(EDITED)),
+            Occupant::Foreign => Some(Outcome::Kept(FOREIGN)),
         })
     }
 }

@@ -173,7 +173,9 @@ fn assign(found: &mut Found) -> Vec<Vec<Sidecar>> {
             let Some(sidecars) = of_films.get_mut(film) else {
                 continue;
             };
-            other.kind.take_if(|_| !other.is_excluded);
+            if !other.is_excluded {
+                other.kind = None;
+            }
             sidecars.push(Sidecar {
                 file: other.file.clone(),
                 path: path.clone(),

@@ -1,5 +1,7 @@
 //! Decides what happens to the place of one copy.
 
+use crate::batch::record::{EDITED, FOREIGN};
+
 /// What is at the place of a copy.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Occupant {
@@ -20,9 +22,6 @@ pub(super) enum Step {
     /// Another content stays, for this reason.
     Keep(&'static str),
 }
-
-pub(super) const EDITED: &str = "was changed after it was written";
-pub(super) const FOREIGN: &str = "exists, and no batch has written it";
 
 /// `is_equal` says whether the occupant has the content of the sidecar.
 pub(super) fn step(occupant: Occupant, is_equal: bool) -> Step {

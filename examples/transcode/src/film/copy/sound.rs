@@ -43,10 +43,10 @@ pub(crate) fn extract(
             None | Some(Err(Failure::Unreadable(_))) => false,
             Some(outcome) => outcome?,
         };
+        if !is_copied {
+            rest.streams.audio.push(track.clone());
+        }
         copies.push(is_copied.then_some(path));
-        rest.streams
-            .audio
-            .extend((!is_copied).then(|| track.clone()));
     }
     let mut decoded = split::audio(tools, source, &rest, dir)?.into_iter();
     let files = copies.into_iter().filter_map(|copy| {

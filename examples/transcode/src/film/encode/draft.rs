@@ -2,7 +2,7 @@
 //! frame rate nor the metadata of HDR10.
 //!
 //! For a variable rate, ffmpeg states a guess, or one frame for each tick. An encoder then misses its bit rate, and hardware
-//! refuses the rate. The encoder therefore gets numbered frames at the average rate, and its *draft* gets their times afterwards.
+//! may refuse the rate. The encoder therefore gets numbered frames at the average rate, and its *draft* gets their times afterwards.
 
 use super::hdr_units::HdrUnits;
 use super::part;
@@ -78,6 +78,9 @@ impl<'a> Draft<'a> {
 
     /// Whether the numbers are useless. They start again, and so does the list of times, if the source changes its size.
     pub(super) fn has_lost_count(&self, rendition: &Rendition) -> bool {
+        if self.numbered_rate.is_none() {
+            return false;
+        }
         let times = self.times(rendition);
         let is_rising = times.is_sorted_by(|earlier, later| earlier < later);
         !is_rising || times.first().is_some_and(|first| *first != 0)

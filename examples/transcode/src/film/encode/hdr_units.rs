@@ -3,8 +3,10 @@
 //! Only the usual encoders take it as an option. Some others copy it from the frames with a newer ffmpeg, and a key frame then
 //! has the same values twice, which the standards allow.
 
+use super::units::{H264, HEVC, Syntax};
 use crate::film::appearance::Hdr;
 use crate::film::codec::Codec;
+use std::ops::RangeInclusive;
 
 /// The types of the SEI messages of H.264 and HEVC (annex D of both).
 const SEI_DISPLAY: u8 = 137;
@@ -12,6 +14,9 @@ const SEI_LIGHT: u8 = 144;
 /// The headers of the NAL units for SEI messages before a picture.
 const H264_SEI: &[u8] = &[6];
 const HEVC_SEI: &[u8] = &[39 << 1, 1];
+/// The types of the NAL units with a part of a picture.
+const H264_SLICES: RangeInclusive<u8> = 1..=5;
+const HEVC_SLICES: RangeInclusive<u8> = 0..=31;
 /// The header of a metadata unit of AV1 with its size, and the types of its content (section 6.7.1).
 const AV1_METADATA: u8 = 5 << 3 | AV1_HAS_SIZE;
 const AV1_LIGHT: u8 = 1;
@@ -45,8 +50,8 @@ impl HdrUnits {
     /// Inserts the units directly before the picture, because delimiters and parameter sets must stay first.
     pub(super) fn insert(&self, sample: &mut Vec<u8>) {
         let start = match self.codec {
-            Codec::H264 => first_slice(sample, |header| (1..=5).contains(&(header & 0x1f))),
-            Codec::Hevc => first_slice(sample, |header| header >> 1 < 32),
+            Codec::H264 => first_slice(sample, &H264, &H264_SLICES),
+            Codec::Hevc => first_slice(sample, &HEVC, &HEVC_SLICES),
             Codec::Av1 | Codec::Vp9 => first_av1_picture(sample),
         };
         // The checks report a sample without a picture.
@@ -119,12 +124,12 @@ fn escaped(message: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the offset of the first NAL unit whose first byte `is_slice` accepts. ffmpeg writes lengths of four bytes.
-fn first_slice(sample: &[u8], is_slice: impl Fn(u8) -> bool) -> Option<usize> {
+/// Returns the offset of the first NAL unit whose type is among `slices`. ffmpeg writes lengths of four bytes.
+fn first_slice(sample: &[u8], syntax: &Syntax, slices: &RangeInclusive<u8>) -> Option<usize> {
     let mut start = 0;
     loop {
         let (length, unit) = sample.get(start..)?.split_first_chunk()?;
-        if is_slice(*unit.first()?) {
+        if slices.contains(&(syntax.unit_type)(*unit.first()?)) {
             return Some(start);
         }
         start += length.len() + u32::from_be_bytes(*length) as usize;

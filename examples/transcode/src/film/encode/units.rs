@@ -15,7 +15,7 @@ const PARAMETER_SETS_MAX: usize = 16;
 /// The types of the NAL units of a codec (table 7-1 of H.264 and of H.265).
 pub(super) struct Syntax {
     /// Returns the type from the first byte of a unit.
-    unit_type: fn(u8) -> u8,
+    pub(super) unit_type: fn(u8) -> u8,
     /// The pictures from which on all that are displayed later need no earlier one.
     resets: RangeInclusive<u8>,
     parameter_sets: RangeInclusive<u8>,

@@ -168,8 +168,8 @@ fn add_average(arguments: &mut Arguments, family: Family, encoding: &Encoding<'_
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::settings;
     use super::super::trial::{small, with_encoding};
+    use crate::film::settings::parsed as settings;
 
     fn words(options: &str, is_deep: bool) -> String {
         let settings = settings(options);

@@ -64,8 +64,8 @@ impl Family {
     }
 }
 
-/// See [`super::codec_of`].
-pub(super) fn codec_of(name: &str) -> Result<Codec, String> {
+/// Returns the codec that an encoder writes. Fails with advice if the transcoder cannot use the encoder.
+pub fn codec_of(name: &str) -> Result<Codec, String> {
     let codec = CODECS.iter().find(|(part, _)| name.contains(part));
     let Some((_, codec)) = codec.filter(|_| is_word(name)) else {
         return Err(format!(

@@ -39,9 +39,8 @@ fn check_rate(settings: &Settings) -> Result<(), String> {
     let choice = &settings.encoder;
     let name = choice.name(settings.codec);
     let family = choice.family(settings.codec);
-    let has_bit_rate = settings.ladder.iter().any(|rung| rung.kbps.is_some());
+    let has_bit_rate = settings.has_bit_rates();
     if let Some(option) = choice.options.iter().find(|option| option.sets_rate()) {
-        let option = String::from(option.clone());
         if family == Family::Usual {
             return Err(format!(
                 "use --crf or a bit rate in --ladder instead of --encoder-option {option}"
@@ -75,11 +74,13 @@ fn check_rate(settings: &Settings) -> Result<(), String> {
 fn check_constant_quality(settings: &Settings) -> Result<(), String> {
     let options = &settings.encoder.options;
     let family = settings.encoder.family(settings.codec);
-    let has_average = settings.crf.is_none()
-        && settings.ladder.iter().any(|rung| rung.kbps.is_some())
+    let has_average = settings.crf.is_none() && settings.has_bit_rates()
         || options.iter().any(|option| option.key == "b");
+    if has_average {
+        return Ok(());
+    }
     let has_own_rate = options.iter().any(EncoderOption::sets_rate);
-    for option in options.iter().filter(|_| !has_average) {
+    for option in options {
         let is_translated_mode = matches!(
             (family, &*option.value),
             (Family::Nvenc, "vbr") | (Family::Amf, "cqp") | (Family::OpenH264, "quality")
@@ -92,8 +93,7 @@ fn check_constant_quality(settings: &Settings) -> Result<(), String> {
             continue;
         };
         return Err(format!(
-            "--encoder-option {} turns off the constant quality of --crf; add {advice}",
-            String::from(option.clone())
+            "--encoder-option {option} turns off the constant quality of --crf; add {advice}"
         ));
     }
     Ok(())
@@ -170,8 +170,8 @@ pub(crate) fn check_film(appearance: &Appearance, settings: &Settings) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::settings;
     use super::*;
+    use crate::film::settings::parsed as settings;
 
     fn assert_refusal(found: Option<String>, expected: &str, options: &str) {
         let found = found.unwrap_or_default();

@@ -6,6 +6,7 @@
 
 use super::family::is_word;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::str::FromStr;
 
 /// The variable with the further keys that the operator of a worker allows.
@@ -130,7 +131,13 @@ impl TryFrom<String> for EncoderOption {
 
 impl From<EncoderOption> for String {
     fn from(option: EncoderOption) -> Self {
-        format!("{}={}", option.key, option.value)
+        option.to_string()
+    }
+}
+
+impl fmt::Display for EncoderOption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.key, self.value)
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn try_out(
     if let Some(option) = options.iter().find(|option| !option.is_accepted(allowed)) {
         return Err(Obstacle::NotAllowed {
             key: option.key.clone(),
-            option: option.clone().into(),
+            option: option.to_string(),
         });
     }
     let name = settings.encoder.name(settings.codec).to_owned();
@@ -114,8 +114,7 @@ fn unknown_option(settings: &Settings, said: &str) -> Option<Obstacle> {
     let name = settings.encoder.name(settings.codec).to_owned();
     let mut advice = format!("`ffmpeg -h encoder={name}` lists its options");
     if let Some(library @ ("x264" | "x265" | "svtav1")) = name.strip_prefix("lib") {
-        let parameter = String::from(option.clone());
-        advice += &format!(", and others are written as {library}-params={parameter}");
+        advice += &format!(", and others are written as {library}-params={option}");
     }
     Some(Obstacle::UnknownOption {
         name,

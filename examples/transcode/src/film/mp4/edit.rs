@@ -3,7 +3,7 @@
 //! A clip that was trimmed on a phone keeps the frames to which its last ones refer, and its edit list hides them. ffmpeg copies
 //! these frames, and writes an edit that shows them.
 
-use super::{at, children, find, movie, overwrite};
+use super::{at, children, find, movie, movie_timescale, overwrite};
 use crate::ffmpeg::Failure;
 use std::path::Path;
 
@@ -13,8 +13,6 @@ type Offsets = [usize; 2];
 const IN_MOVIE_HEADER: Offsets = [16, 24];
 const IN_TRACK_HEADER: Offsets = [20, 28];
 const IN_FIRST_EDIT: Offsets = [8, 8];
-/// The timescale precedes the duration of the movie.
-const TIMESCALE_BYTES: usize = 4;
 
 /// Shortens the first track of a file from ffmpeg to this length, if it has one edit and is longer.
 pub(crate) fn end_first_track(path: &Path, length_us: i64) -> Result<(), Failure> {
@@ -42,9 +40,7 @@ pub(crate) fn end_first_track(path: &Path, length_us: i64) -> Result<(), Failure
 
 /// Returns the length in the ticks of the movie, if the only edit of the first track exceeds it by more than its rounding.
 fn shorter_duration(movie: &[u8], length_us: i64) -> Option<u64> {
-    let header = find(movie, b"mvhd")?;
-    let offset = IN_MOVIE_HEADER.get(usize::from(*header.first()?))? - TIMESCALE_BYTES;
-    let timescale = u32::from_be_bytes(at(header, offset)?);
+    let timescale = movie_timescale(movie)?;
     let ticks = u64::try_from(i128::from(length_us) * i128::from(timescale) / 1_000_000).ok()?;
     let edits = edit_list(movie)?;
     let has_one_edit = u32::from_be_bytes(at(edits, 4)?) == 1;

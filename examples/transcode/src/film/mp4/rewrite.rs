@@ -1,6 +1,6 @@
 //! Replaces the movie box of a file with one of another size.
 
-use super::{Kind, at, boxed, children, movie};
+use super::{Kind, at, boxed, children, movie, unexpected_header};
 use crate::ffmpeg::{Failure, tool};
 use std::fs::File;
 use std::io;
@@ -24,7 +24,7 @@ pub(super) fn replace_movie(
     let (content_start, old) = movie(path)?;
     let old_end = content_start + old.len() as u64;
     let new = change(&old).and_then(|new| fit(&new, old.len(), old_end));
-    let new = new.ok_or_else(|| Failure::machine("ffmpeg wrote an unexpected header"))?;
+    let new = new.ok_or_else(unexpected_header)?;
     let write = || {
         let file = File::options().read(true).write(true).open(path)?;
         let end = move_rest(&file, old_end, (new.len() - old.len()) as u64)?;

@@ -1,6 +1,8 @@
 //! Writes an encoded chunk again with other times or other key frames. ffmpeg has no filter for packets that does either.
 
-use super::{Kind, at, boxed, children, find, movie};
+use super::{
+    Kind, at, boxed, children, find, movie, movie_timescale, sample_table, unexpected_header,
+};
 use crate::ffmpeg::{Failure, tool};
 use crate::film::ratio::Ratio;
 use std::fs::File;
@@ -35,7 +37,7 @@ pub(crate) struct Samples {
 impl Samples {
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let (_, movie) = movie(path)?;
-        Self::parse(movie).ok_or_else(unexpected)
+        Self::parse(movie).ok_or_else(unexpected_header)
     }
 
     fn parse(movie: Vec<u8>) -> Option<Self> {
@@ -65,7 +67,9 @@ impl Samples {
 
     /// Displays the frames at these rising times, of which the first is 0. There must be one for each frame.
     pub(crate) fn set_times(&mut self, times: &[i64], time_base: Ratio) -> Result<(), Failure> {
-        let boxes = self.time_boxes(times, time_base).ok_or_else(unexpected)?;
+        let boxes = self
+            .time_boxes(times, time_base)
+            .ok_or_else(unexpected_header)?;
         self.changes.extend(boxes);
         Ok(())
     }
@@ -74,8 +78,8 @@ impl Samples {
         let (tick, timescale) = time_base.parts();
         let times: Vec<i64> = times.iter().map(|time| time * i64::from(tick)).collect();
         let timing = Timing::new(&self.display_positions()?, &times)?;
-        let movie_timescale = u32::from_be_bytes(at(find(&self.movie, b"mvhd")?, 12)?);
-        let edit = (timing.length * u64::from(movie_timescale)).div_ceil(timescale.into());
+        let edit_timescale = u64::from(movie_timescale(&self.movie)?);
+        let edit = (timing.length * edit_timescale).div_ceil(timescale.into());
         let media_header: [&[u8]; 5] = [
             &VERSION_1,
             // The times of its creation and its last change.
@@ -211,15 +215,6 @@ impl Timing {
         }
         Some(timing)
     }
-}
-
-fn unexpected() -> Failure {
-    Failure::machine("ffmpeg wrote an unexpected header")
-}
-
-fn sample_table(movie: &[u8]) -> Option<&[u8]> {
-    let path = [b"trak", b"mdia", b"minf", b"stbl"];
-    path.into_iter().try_fold(movie, find)
 }
 
 /// Returns the boxes with the content of `changes` for each type that these have.
