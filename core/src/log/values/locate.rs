@@ -6,7 +6,7 @@
 use super::map::Extent;
 use crate::log::frame;
 use crate::log::segment::Frame;
-use crate::value::{AdoptionBug, Recent, Unwritten, Value};
+use crate::value::{AdoptionBug, Recent, Unwritten, Value, ValueRef};
 use crate::{codec, hash, planted};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,26 +14,32 @@ use std::collections::{BTreeMap, VecDeque};
 /// length of a value.
 const HASHED_FACTOR_MAX: usize = 4;
 
+/// The addresses of some values in their order, by their length and their checksum.
+pub(super) type ByContent = BTreeMap<usize, BTreeMap<u64, VecDeque<u64>>>;
+
+pub(super) fn by_content(references: &[ValueRef]) -> ByContent {
+    let mut index = ByContent::new();
+    for reference in references {
+        let value = Value::Stored(*reference);
+        let alike = index.entry(value.len()).or_default().entry(value.hash());
+        alike.or_default().push_back(reference.range().start);
+    }
+    index
+}
+
 /// The large values that are not found yet.
 pub(super) struct Locator<'a> {
     source: &'a Recent,
-    /// Their addresses in order, by their length and their checksum.
-    wanted: BTreeMap<usize, BTreeMap<u64, VecDeque<u64>>>,
+    wanted: ByContent,
     /// The limit on the length of an extent.
     extent_bytes_max: usize,
 }
 
 impl<'a> Locator<'a> {
     pub(super) fn new(new: &'a Unwritten, extent_bytes_max: usize) -> Self {
-        let mut wanted = BTreeMap::<_, BTreeMap<_, VecDeque<_>>>::new();
-        for reference in &new.large {
-            let value = Value::Stored(*reference);
-            let alike = wanted.entry(value.len()).or_default().entry(value.hash());
-            alike.or_default().push_back(reference.range().start);
-        }
         Self {
             source: &new.source,
-            wanted,
+            wanted: by_content(&new.large),
             extent_bytes_max,
         }
     }

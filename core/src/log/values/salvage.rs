@@ -3,6 +3,7 @@
 
 use super::damage::Site;
 use super::file::ValueFile;
+use super::locate::by_content;
 use super::repair::{COPY_BYTES_MAX, InMemory};
 use super::{Root, SHARED, ValueFiles};
 use crate::codec;
@@ -42,13 +43,7 @@ impl<D: Disk> ValueFiles<D> {
         base: &Root,
         entries: &[Bytes],
     ) -> Option<()> {
-        // The addresses by their length and their checksum.
-        let mut wanted = BTreeMap::<usize, BTreeMap<u64, Vec<u64>>>::new();
-        for reference in self.references(base, patch.lacking())? {
-            let value = Value::Stored(reference);
-            let alike = wanted.entry(value.len()).or_default().entry(value.hash());
-            alike.or_default().push(reference.range().start);
-        }
+        let wanted = by_content(&self.references(base, patch.lacking())?);
         // A client can choose two payloads with the same checksum. Neither of them is taken then.
         let mut found = BTreeMap::<u64, Option<&[u8]>>::new();
         for bytes in entries.iter().flat_map(|it| codec::possible_strings(it)) {
@@ -59,10 +54,12 @@ impl<D: Disk> ValueFiles<D> {
                 first.take_if(|first| *first != bytes);
             }
         }
-        for (address, bytes) in found {
-            let mut block = Block::default();
-            block.push(address, bytes.unwrap_or_default());
-            patch.add(&block);
+        for (address, unambiguous) in found {
+            if let Some(bytes) = unambiguous {
+                let mut block = Block::default();
+                block.push(address, bytes);
+                patch.add(&block);
+            }
         }
         Some(())
     }
