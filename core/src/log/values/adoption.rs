@@ -32,8 +32,7 @@ impl<D: Disk> ValueFiles<D> {
     /// # Errors
     /// The disk fails.
     pub fn seal(&self, log: &mut Log<D>, large_bytes: u64) -> Result<Vec<SealedSegment>, LogError> {
-        // An adopted segment has more unused space than a copy, and a tight disk would soon compact it.
-        if self.is_tight() || self.state().lacks_links {
+        if self.state().lacks_links {
             return Ok(Vec::new());
         }
         if self.is_worth_adopting(large_bytes, log.open_segment_bytes()) {

@@ -89,6 +89,13 @@ impl Sizes {
             adopted_percent: 67,
         }
     }
+
+    /// Returns the approximate size of the files for this many addresses.
+    fn in_files(self, value_bytes: u64) -> u64 {
+        /// The header of the frame of a block, its addresses, and its place in the list.
+        const BLOCK_OVERHEAD_BYTES: u64 = 64;
+        value_bytes + value_bytes.div_ceil(self.block_bytes as u64) * BLOCK_OVERHEAD_BYTES
+    }
 }
 
 /// The values in a data directory. Clones share them.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// Compaction begins when the unused space exceeds the needed space divided by this number. The second one applies to a disk
 /// that is tight.
 const UNUSED_SHARE: u64 = 2;
-const UNUSED_SHARE_IF_TIGHT: u64 = 16;
+pub(super) const UNUSED_SHARE_IF_TIGHT: u64 = 16;
 
 /// A file is small if it has less than the usual size divided by this number.
 pub(super) const SMALL_SHARE: u64 = 8;

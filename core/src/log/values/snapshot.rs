@@ -8,7 +8,7 @@ use super::{Root, ValueFiles};
 use crate::codec;
 use crate::log::{Disk, LogError, SealedSegment, SnapshotWriter};
 use crate::planted;
-use crate::replica::SnapshotMeta;
+use crate::replica::{SnapshotMeta, Space};
 use crate::value::slice::{LIVE, POINTER, SliceId, TRACKED, Tracking};
 use crate::value::{Block, Bug, Ranges, Unwritten};
 use std::collections::BTreeMap;
@@ -18,8 +18,10 @@ use std::sync::Arc;
 /// The limit on the ranges in one slice.
 const RANGES_PER_SLICE: usize = 32 << 10;
 
-/// A snapshot leaves this space to the log, or a quarter of a unit of the reserves on a tiny volume.
-const RECORD_BYTES: u64 = 64 << 10;
+/// Returns the space that a snapshot leaves to the log, which must record it.
+pub(super) fn record_bytes(space: Space) -> u64 {
+    (space.unit() / 4).min(64 << 10)
+}
 
 /// The addresses of the slices that the next snapshot may keep, and the values to which they refer.
 type Shareable = BTreeMap<SliceId, (Range<u64>, Ranges)>;
@@ -75,7 +77,7 @@ impl<D: Disk> Unfinished<D> {
         let meta = self.file.finish_after(|| {
             // Only the record in the log frees the previous snapshot. Without space for it, the node would keep both for good.
             let space = self.store.disk().space();
-            if space.is_some_and(|it| it.free_bytes < RECORD_BYTES.min(it.unit() / 4)) {
+            if space.is_some_and(|space| space.free_bytes < record_bytes(space)) {
                 let what = "the log would have no space to record the snapshot".to_owned();
                 return Err(LogError::Full { what });
             }

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod damage;
+mod space;
 
 use super::*;
 use crate::log::sim::{Faults, SimDisk};
@@ -585,46 +586,6 @@ fn a_full_disk_leaves_nothing_behind() {
         node.snapshot().unwrap();
         assert_eq!(node.read(), Ok(Machine::at(4).rows()));
     }
-}
-
-#[test]
-fn a_snapshot_that_barely_fits_can_be_recorded() {
-    let peer = Node::at(4);
-    for is_received in [false, true] {
-        let mut node = Node::at(3);
-        node.machine.advance();
-        node.disk()
-            .create("other")
-            .unwrap()
-            .append(&vec![0; 256 << 10])
-            .unwrap();
-        for free in (0..).step_by(16) {
-            node.disk().sync_dir().unwrap();
-            node.disk().set_volume(node.disk().used() + free);
-            let stored = match is_received {
-                true => node.import(&peer),
-                false => node.store_snapshot(),
-            };
-            if stored.is_ok() {
-                break;
-            }
-        }
-        node.record().unwrap();
-        assert_eq!(node.read(), Ok(Machine::at(4).rows()));
-    }
-}
-
-#[test]
-fn a_received_snapshot_that_was_not_installed_leaves_its_space_to_the_next_one() {
-    let (mut node, peer) = (Node::at(2), Node::at(3));
-    let (before, own) = (node.store.bytes(), std::mem::take(&mut node.machine));
-    node.import(&peer).unwrap();
-    node.machine = own;
-    (0..2).for_each(|_| node.machine.advance());
-    node.begin_snapshot().unwrap();
-    assert_eq!(node.store.bytes(), before);
-    node.snapshot().unwrap();
-    assert_eq!(node.read(), Ok(Machine::at(4).rows()));
 }
 
 #[test]

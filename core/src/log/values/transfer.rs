@@ -1,13 +1,14 @@
 //! A snapshot as a stream of slices that does not depend on the files of a node: the rows, the live addresses, and their values.
 //! Both ends of the stream have only one slice in memory.
 
-use super::snapshot::{Unfinished, ranges_slices};
+use super::reclaim::UNUSED_SHARE_IF_TIGHT;
+use super::snapshot::{Unfinished, ranges_slices, record_bytes};
 use super::view::Reader;
 use super::{SHARED, ValueFiles};
 use crate::codec::{self, CodecError};
 use crate::log::{Disk, LogError, SnapshotReader};
 use crate::planted;
-use crate::replica::{LEVEL_FIRST, SnapshotMeta};
+use crate::replica::{LEVEL_FIRST, SnapshotMeta, Space};
 use crate::value::slice::{LIVE, OMITTED, POINTER, VALUES};
 use crate::value::{Block, Bug, Ranges, ValueSource as _};
 
@@ -231,19 +232,9 @@ impl<D: Disk> Import<D> {
         let Some(space) = self.files.store.disk().space() else {
             return Ok(());
         };
-        let needed = self
-            .received
-            .live
-            .within(self.received.from..SHARED.end)
-            .bytes();
-        // When the old data is freed, the node needs space for further entries and for its next snapshot.
-        let kept = self.received.live.within(0..self.received.from).bytes();
-        let freed = self.files.store.bytes().saturating_sub(kept);
-        let reserve = space
-            .reserve_of_results()
-            .saturating_sub(freed)
-            .max(space.unit());
-        let free = space.free_bytes.saturating_sub(reserve);
+        let wanted = self.received.live.within(self.received.from..SHARED.end);
+        let needed = self.files.store.0.sizes.in_files(wanted.bytes());
+        let free = space.free_bytes.saturating_sub(self.reserve(space));
         if needed <= free {
             return Ok(());
         }
@@ -253,6 +244,25 @@ impl<D: Disk> Import<D> {
             free >> 20
         );
         Err(LogError::Full { what })
+    }
+
+    /// Returns the space that must remain free while the old data is still there. When that is freed, the node needs space for further
+    /// entries and for its next snapshot.
+    fn reserve(&self, space: Space) -> u64 {
+        let store = &self.files.store;
+        let kept = self.received.live.within(0..self.received.from);
+        // Even on a tight disk, the reclamation leaves some unused space between the values that stay.
+        let staying = kept.bytes() + kept.bytes() / UNUSED_SHARE_IF_TIGHT;
+        let freed = store
+            .bytes()
+            .saturating_sub(store.0.sizes.in_files(staying));
+        // A compaction needs space itself, so the log can only count on the files that are removed whole.
+        let files = store.view().files;
+        let unneeded = files.iter().filter(|file| !kept.overlaps(&file.span()));
+        let removed: u64 = unneeded.map(|file| file.disk_bytes()).sum();
+        record_bytes(space)
+            .max(space.unit().saturating_sub(removed))
+            .max(space.reserve_of_results().saturating_sub(freed))
     }
 
     /// Makes the snapshot and its values durable. Only then may the replica install it.

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The delay before a snapshot that could not be written is retried.
+/// The delay before a snapshot that could not be written is retried, unless it may fit earlier.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The limit on slices that are not written yet. A slow disk therefore delays the snapshot instead of filling the memory. The
@@ -155,7 +155,7 @@ impl<M: StateMachine> Group<M> {
         let begins = self.snapshots.taking.is_none();
         if begins {
             let due = match self.snapshots.retry_at {
-                Some(at) => now.mono >= at,
+                Some(at) => now.mono >= at || self.may_snapshot_fit_now(),
                 None => {
                     is_wanted
                         || self.snapshots.applied_bytes >= self.snapshot_after()
@@ -265,7 +265,7 @@ impl<M: StateMachine> Group<M> {
         self.snapshots.applied_bytes = 0;
         self.snapshots.applied_memory_bytes = 0;
         self.snapshots.retry_at = None;
-        self.storage.at_snapshot = (self.state.stored_bytes(), now.mono);
+        self.note_snapshot_start(now.mono);
         let has_slices = std::mem::take(&mut self.snapshots.has_slices);
         let mode = match std::mem::take(&mut self.storage.wants_snapshot) {
             false if has_slices => Mode::Incremental,

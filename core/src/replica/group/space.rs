@@ -138,6 +138,12 @@ impl<M: StateMachine> Group<M> {
         self.left_on(self.config.node, Tier::New)
     }
 
+    /// Returns the last measurement of the volume of this node.
+    pub(super) fn own_space(&self) -> Option<Space> {
+        let report = self.storage.spaces.reports.get(&self.config.node)?;
+        Some(report.space)
+    }
+
     /// Whether this node has no room.
     pub fn is_disk_full(&self) -> bool {
         self.own_room_bytes() == Some(0)
@@ -257,12 +263,7 @@ impl<M: StateMachine> Group<M> {
             return true;
         }
         let own = self.config.node;
-        let unit = self
-            .storage
-            .spaces
-            .reports
-            .get(&own)
-            .map_or(0, |it| it.space.unit());
+        let unit = self.own_space().map_or(0, Space::unit);
         let left = self.left_on(own, Tier::Short);
         left.is_none_or(|left| left > unit + 2 * (unapplied + bytes as u64))
     }
@@ -297,8 +298,8 @@ impl<M: StateMachine> Group<M> {
 
     /// Whether a leader whose disk is nearly full still accepts such a command, because it leads to the removal of values.
     pub(super) fn may_free_space(&self, growth: Growth) -> bool {
-        let own = self.storage.spaces.reports.get(&self.config.node);
-        let has_space = own.is_some_and(|it| it.space.free_bytes >= it.space.unit());
+        let own = self.own_space();
+        let has_space = own.is_some_and(|space| space.free_bytes >= space.unit());
         self.values().is_some()
             && match growth {
                 Growth::Adds => false,

@@ -1,7 +1,7 @@
 //! The part of a group that concerns [values](crate::value). A shell that can store them calls [`Group::store_values`].
 
 use super::Group;
-use super::space::Spaces;
+use super::space::{Space, Spaces};
 use super::unloaded::Unloaded;
 use crate::machine::StateMachine;
 use crate::replica::request::RequestId;
@@ -25,6 +25,27 @@ pub enum Medium {
     Memory,
 }
 
+/// The situation at the start of a snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct AtSnapshot {
+    time: MonoInstant,
+    /// The size of the stored values.
+    stored_bytes: u64,
+    /// The volume of this node, if it was measured.
+    space: Option<Space>,
+}
+
+impl AtSnapshot {
+    /// Whether a snapshot may fit although this one did not, because the disk has more space or the state has far fewer values.
+    /// Each attempt fills the disk, so a slow removal must cause few of them.
+    fn has_improved(&self, space: Space, stored_bytes: u64) -> bool {
+        let free_before = self.space.unwrap_or(space).free_bytes;
+        let gained = space.free_bytes.saturating_sub(free_before);
+        let removed = self.stored_bytes.saturating_sub(stored_bytes);
+        gained > space.unit() || removed > space.unit().max(self.stored_bytes / FREED_SHARE)
+    }
+}
+
 /// A replica's knowledge about the storage of its values.
 pub(super) struct Storage<M: StateMachine> {
     pub(super) medium: Option<Medium>,
@@ -32,8 +53,8 @@ pub(super) struct Storage<M: StateMachine> {
     pub(super) large_bytes_min: Option<usize>,
     pub(super) spaces: Spaces,
     pub(super) unloaded: Vec<(RequestId, Unloaded<M>)>,
-    /// The size of the stored values at the start of the last snapshot, and the time of that start.
-    pub(super) at_snapshot: (u64, MonoInstant),
+    /// The start of the last snapshot, which may have failed.
+    at_snapshot: AtSnapshot,
     /// Whether the shell has asked for a snapshot that has not begun.
     pub(super) wants_snapshot: bool,
 }
@@ -45,7 +66,7 @@ impl<M: StateMachine> Default for Storage<M> {
             large_bytes_min: None,
             spaces: Spaces::default(),
             unloaded: Vec::new(),
-            at_snapshot: Default::default(),
+            at_snapshot: AtSnapshot::default(),
             wants_snapshot: false,
         }
     }
@@ -55,7 +76,7 @@ impl<M: StateMachine> Group<M> {
     /// Declares that the shell stores values, as `log::values` does. It must be called before the first input.
     pub fn store_values(&mut self, medium: Medium) {
         self.storage.medium = Some(medium);
-        self.storage.at_snapshot.0 = self.state.stored_bytes();
+        self.storage.at_snapshot.stored_bytes = self.state.stored_bytes();
         self.state.allow_values();
     }
 
@@ -94,32 +115,51 @@ impl<M: StateMachine> Group<M> {
         self.storage.wants_snapshot = true;
     }
 
+    pub(super) fn note_snapshot_start(&mut self, now: MonoInstant) {
+        self.storage.at_snapshot = AtSnapshot {
+            time: now,
+            stored_bytes: self.state.stored_bytes(),
+            space: self.own_space(),
+        };
+    }
+
+    /// Returns by how much the stored values have shrunk since the start of the last snapshot.
+    fn removed_bytes(&self) -> u64 {
+        let before = self.storage.at_snapshot.stored_bytes;
+        before.saturating_sub(self.state.stored_bytes())
+    }
+
+    /// Whether a failed snapshot should be retried before its time. Further entries and repairs would soon use the space for it.
+    pub(super) fn may_snapshot_fit_now(&self) -> bool {
+        let last = self.storage.at_snapshot;
+        self.own_space()
+            .is_some_and(|space| last.has_improved(space, self.state.stored_bytes()))
+    }
+
     /// Whether a snapshot is due, so that values can leave the memory or the disk.
     pub(super) fn values_need_snapshot(&self, now: MonoInstant) -> bool {
         let Some(values) = self.values() else {
             let stored = self.snapshots.stored.as_ref().map(|meta| meta.index);
             return self.storage.wants_snapshot && self.state.index > stored.unwrap_or_default();
         };
-        let (before, begun) = self.storage.at_snapshot;
-        let freed = before.saturating_sub(self.state.stored_bytes());
+        let last = self.storage.at_snapshot;
         let least = self.config.snapshot_after_bytes;
         self.storage.wants_snapshot
             || values.unwritten_bytes() >= least
-            || freed >= least.max(before / FREED_SHARE)
+            || self.removed_bytes() >= least.max(last.stored_bytes / FREED_SHARE)
             || ((self.is_disk_full()
                 || self.room_bytes() == Some(0)
                 || !self.starved_members().is_empty())
-                && now >= begun + FULL_INTERVAL)
+                && now >= last.time + FULL_INTERVAL)
     }
 
     /// Whether the leader should remove data that is stored only for inspection, because a disk is full. Room returns only after a
     /// snapshot, so it removes a limited amount before each one, and then waits for the effect.
     pub(super) fn should_free_disk(&self, now: MonoInstant) -> bool {
-        let (before, begun) = self.storage.at_snapshot;
         self.room_bytes() == Some(0)
             && !self.snapshots.in_progress()
-            && now >= begun + FULL_INTERVAL / 2
-            && before.saturating_sub(self.state.stored_bytes()) < self.config.snapshot_after_bytes
+            && now >= self.storage.at_snapshot.time + FULL_INTERVAL / 2
+            && self.removed_bytes() < self.config.snapshot_after_bytes
     }
 
     /// Returns the bytes of values that count toward the memory of the state. The unwritten ones usually come from entries of the
@@ -132,5 +172,25 @@ impl<M: StateMachine> Group<M> {
                 unwritten.saturating_sub(self.config.log_bytes_max)
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_may_fit_after_a_quarter_of_the_values_was_removed() {
+        let space = Space {
+            free_bytes: 50 << 20,
+            total_bytes: 4 << 30,
+        };
+        let failed = AtSnapshot {
+            stored_bytes: 3_000 << 20,
+            space: Some(space),
+            ..AtSnapshot::default()
+        };
+        let may_fit = [3_100, 3_000, 2_900, 2_000].map(|mib| failed.has_improved(space, mib << 20));
+        assert_eq!(may_fit, [false, false, false, true]);
     }
 }

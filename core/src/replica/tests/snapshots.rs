@@ -5,7 +5,7 @@ use super::cluster::{Cluster, Outcome, client, keyed, name};
 use super::counter::{Command, Reply};
 use crate::error::Code;
 use crate::machine::OpKey;
-use crate::replica::Config;
+use crate::replica::{Config, Space};
 use crate::types::LogIndex;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -250,6 +250,34 @@ fn a_failed_snapshot_is_retried_without_new_operations() {
         cluster.nodes[0].disk.snapshot.is_some()
     });
     assert_eq!(cluster.failing_snapshots, 0, "both failed before");
+    assert!(cluster.nodes[0].disk.snapshot.is_some());
+    cluster.assert_healthy();
+}
+
+/// During the usual pause, further entries and repairs could use the new space.
+#[test]
+fn a_failed_snapshot_is_retried_as_soon_as_the_disk_has_more_space() {
+    let measure = |cluster: &mut Cluster, free_mib: u64| {
+        let space = Space {
+            free_bytes: free_mib << 20,
+            total_bytes: 4 << 30,
+        };
+        let replica = cluster.nodes[0].replica.as_mut().unwrap();
+        replica.report_space(Cluster::member(0).raft_id, space.into());
+        cluster.run(1_000);
+    };
+    let mut cluster = Cluster::tuned(1, 57, small);
+    cluster.failing_snapshots = 2;
+    cluster.elect();
+    measure(&mut cluster, 2_000);
+    fill(&mut cluster, 30);
+    measure(&mut cluster, 2_001);
+    assert_eq!(cluster.failing_snapshots, 1, "little has changed");
+    measure(&mut cluster, 2_100);
+    measure(&mut cluster, 2_100);
+    assert_eq!(cluster.failing_snapshots, 0);
+    assert!(cluster.nodes[0].disk.snapshot.is_none(), "one retry");
+    measure(&mut cluster, 2_200);
     assert!(cluster.nodes[0].disk.snapshot.is_some());
     cluster.assert_healthy();
 }

@@ -33,6 +33,23 @@ impl<P: Workload> World<P> {
         P::HAS_BAD_DISKS && self.storage.rotting == Some(id)
     }
 
+    /// Follows the manual if a node is ruined, and another one has less free space than the snapshot that it must receive. That node
+    /// frees its old data only afterwards, and no majority is left that could remove jobs, so an operator enlarges its volume.
+    pub(super) fn enlarge_if_indispensable(&mut self, id: NodeId, snapshot_bytes: u64) {
+        let is_ruined = |node: &SimNode<P::Machine>| {
+            self.may_be_ruined(node.id) && node.running.is_none() && Self::refusal(node).is_some()
+        };
+        if self.winding_down
+            && self.nodes.values().any(is_ruined)
+            && let Some(disk) = self.nodes.get(&id).map(|node| &node.disk)
+            && let Some(space) = disk.space()
+            && space.free_bytes < snapshot_bytes
+        {
+            disk.set_volume(2 * space.total_bytes);
+            self.count("enlarged volumes");
+        }
+    }
+
     /// Measures the disk of a node, and checks one of its files.
     pub(super) fn examine_disk(&mut self, id: NodeId) {
         let choice = self.rng.draw() as usize;
@@ -100,10 +117,15 @@ impl<P: Workload> World<P> {
         let machine = node.running.as_ref()?.replica.group().machine();
         let is_behind = !P::is_settled(machine);
         let applied = self.statuses.get(&node.id)?.applied;
-        let refusal = || Store::open::<P::Machine>(&node.disk.kill(), node.id, node.adoption).err();
         let problem = is_behind.then(|| format!("it has not reached the final state at {applied}"));
         problem
             .or_else(|| store.values.damage().pop())
-            .or_else(|| Some(refusal()?.to_string()))
+            .or_else(|| Self::refusal(node))
+    }
+
+    /// Returns why a node would not start from its disk.
+    fn refusal(node: &SimNode<P::Machine>) -> Option<String> {
+        let opened = Store::open::<P::Machine>(&node.disk.kill(), node.id, node.adoption);
+        Some(opened.err()?.to_string())
     }
 }

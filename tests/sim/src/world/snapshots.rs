@@ -160,7 +160,13 @@ impl<P: Workload> World<P> {
                 self.input(to, input);
                 self.reclaim_before_record(to);
             }
-            Err(error) => self.disk_failed(to, "interrupted transfers", &error),
+            Err(error) => {
+                self.disk_failed(to, "interrupted transfers", &error);
+                if matches!(error.downcast_ref(), Some(LogError::Full { .. })) {
+                    let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
+                    self.enlarge_if_indispensable(to, bytes);
+                }
+            }
         }
     }
 }

@@ -173,6 +173,22 @@ fn a_replaced_entry_and_equal_values_lead_to_the_right_bytes() {
     assert_eq!((node.read(), node.adopted()), (Ok(rows), 1));
 }
 
+/// Each of these lengths could be that of a wanted value. Hashing all of them would take quadratic time.
+#[test]
+fn the_search_gives_up_a_frame_full_of_false_lengths() {
+    for (lengths, adopted) in [(100, 1), (1_000, 0)] {
+        let mut node = Node::new(SCALED);
+        node.machine.index = 1;
+        (0..100).for_each(|number| node.machine.put(number, LEN));
+        let rows = node.machine.rows();
+        let misleading = Bytes::from(codec::encode(&LEN).repeat(lengths));
+        let values = std::iter::once(misleading).chain(rows.values().cloned());
+        node.log_entry(&Vec::from_iter(values)).unwrap();
+        node.snapshot().unwrap();
+        assert_eq!((node.read(), node.adopted()), (Ok(rows), adopted));
+    }
+}
+
 #[test]
 fn one_old_value_does_not_keep_its_segment() {
     let (mut node, _) = Node::with_backlog();
@@ -184,6 +200,24 @@ fn one_old_value_does_not_keep_its_segment() {
     assert_eq!(node.names_with("-map").len() + node.adopted(), 0);
     assert!(node.store.bytes() < 2 * LEN);
     assert_eq!(node.read().unwrap().len(), 1);
+}
+
+/// Without this snapshot, the node could neither shorten its log nor receive the snapshot of a peer.
+#[test]
+fn a_disk_without_space_for_a_copy_adopts_the_segment() {
+    let [mut node, mut in_memory] = [(); 2].map(|()| Node::with_backlog().0);
+    node.snapshot().unwrap();
+    node.machine.index += 1;
+    for number in 200..300 {
+        node.machine.put(number, LEN);
+        in_memory.machine.put(number, LEN);
+    }
+    let rows = in_memory.machine.rows();
+    node.log_new_values().unwrap();
+    node.disk().set_volume(node.disk().used() + 50 * LEN);
+    assert!(node.store.is_tight());
+    node.snapshot().unwrap();
+    assert_eq!((node.read(), node.adopted()), (Ok(rows), 2));
 }
 
 #[test]
