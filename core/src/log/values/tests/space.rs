@@ -12,6 +12,12 @@ impl Node {
         node
     }
 
+    /// Adds a foreign file, which raises the size of the volume and therefore of its reserves.
+    fn add_other_file(&self, bytes: usize) {
+        let mut file = self.disk().create("other").unwrap();
+        file.append(&vec![0; bytes]).unwrap();
+    }
+
     fn leave_free(&self, bytes: u64) {
         self.disk().sync_dir().unwrap();
         self.disk().set_volume(self.disk().used() + bytes);
@@ -24,16 +30,13 @@ fn a_snapshot_that_barely_fits_can_be_recorded() {
     for is_received in [false, true] {
         let mut node = Node::at(3);
         node.machine.advance();
-        node.disk()
-            .create("other")
-            .unwrap()
-            .append(&vec![0; 256 << 10])
-            .unwrap();
+        node.add_other_file(256 << 10);
         for free in (0..).step_by(16) {
             node.leave_free(free);
-            let stored = match is_received {
-                true => node.import(&peer),
-                false => node.store_snapshot(),
+            let stored = if is_received {
+                node.import(&peer)
+            } else {
+                node.store_snapshot()
             };
             if stored.is_ok() {
                 break;
@@ -89,11 +92,7 @@ fn the_last_unit_stays_free_if_only_a_compaction_could_free_the_old_data() {
         .iter()
         .map(|name| node.listing()[name] as u64)
         .sum();
-    node.disk()
-        .create("other")
-        .unwrap()
-        .append(&vec![0; 128 * rows as usize])
-        .unwrap();
+    node.add_other_file(128 * rows as usize);
     node.leave_free(rows + 2_500);
     let refusal = node.import(&peer).unwrap_err().to_string();
     assert!(refusal.contains("this node lacks"), "{refusal}");
