@@ -3,9 +3,9 @@
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-images test-languages test-clients test-python test-chart test-publish test-archives compat-programs compat-rust check-dependencies e2e-cluster
+ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-guides test-images test-languages test-clients test-python test-chart test-publish test-archives compat-programs compat-rust check-dependencies e2e-cluster
 E2E_STEPS := e2e-metrics e2e-start e2e-containers e2e-kubernetes
-FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-images-long test-languages-long test-clients-long test-python-long test-publish-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
+FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-guides-long test-images-long test-languages-long test-clients-long test-python-long test-publish-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
 STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
 STEPS := test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
@@ -34,6 +34,8 @@ NEEDS_DOCKER := docker version > /dev/null 2>&1 || { echo 'no Docker engine is r
 NEEDS = for program in $1; do tools/find-program.sh $$program > /dev/null; done
 USE = for program in $1; do found=$$(tools/find-program.sh $$program); [ "$$found" -ef "$$(command -v $$program)" ] || PATH=$${found%/*}:$$PATH; done
 USE_FFMPEG := $(call USE,ffmpeg)
+RUST_GUIDE := docs/guides/rust-service.md
+NEEDS_FOR_GUIDES := $(call NEEDS,python3 unshare curl jq); $(call USE,ip); unshare --net true 2> /dev/null || unshare --map-root-user --net true || exit 117
 TEST_BATCH := PYTHONPATH=tests/upgrade examples/transcode/tests/batch.py
 VERSION := $(shell sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 TEST_START = $(call NEEDS,python3 setpriv docker-compose); $(call USE,node); PYTHONPATH=tests/upgrade tests/compose/start.py $(BIN) --compose "$$(tools/find-program.sh docker-compose)"
@@ -167,6 +169,17 @@ test-ffmpeg test-ffmpeg-long: test-build-all
 	    $(TEST_ALL) --quiet --test films -- --include-ignored $(if $(filter %-long,$@),--skip each_codec_and_package,$(VERSION_FILMS))
 	    $(TEST_BATCH) $(BIN)/transcode --ffmpeg "$$TEST_FFMPEG" $(if $(filter %-long,$@),--full,--only phone_clip)
 	done
+
+test-guides: test-build-all
+	$(NEEDS_FOR_GUIDES)
+	$(call USE,ffmpeg node)
+	python3 -B -m unittest discover --quiet --start-directory tests/guides
+	tests/guides/follow.py $(BIN) $(filter-out $(RUST_GUIDE),$(wildcard docs/guides/*.md))
+
+# This guide builds a new project against the last commit.
+test-guides-long:
+	$(NEEDS_FOR_GUIDES)
+	tests/guides/follow.py $(BIN) $(RUST_GUIDE)
 
 # ENGINE=podman runs the same tests with Podman.
 test-images test-images-long: test-build-all

@@ -10,8 +10,8 @@ tools/install-venv.sh "$venv" clients/python/tests/requirements.txt tests/compat
 [ "${1:-}" != --install ] || exit 0
 
 # The two exceptions are older than this check, and have no type annotations.
-mapfile -t files < <(find tools deploy/dist tests/clients tests/compat tests/compose tests/languages tests/leaves tests/limits tests/pipelines tests/sites tests/upgrade tests/kube examples/transcode/{kubernetes,tests} -name '*.py' ! -name check-crates.py ! -name profile-jobs.py)
-ruff=(--no-cache --quiet --line-length 120 --target-version py311 --config 'src = ["tests/clients", "tests/compat", "tests/compose", "tests/leaves", "tests/limits", "tests/pipelines", "tests/sites", "tests/upgrade", "tests/kube"]')
+mapfile -t files < <(find tools deploy/dist tests/clients tests/compat tests/compose tests/guides tests/languages tests/leaves tests/limits tests/pipelines tests/sites tests/upgrade tests/kube examples/transcode/{kubernetes,tests} -name '*.py' ! -name check-crates.py ! -name profile-jobs.py)
+ruff=(--no-cache --quiet --line-length 120 --target-version py311 --config 'src = ["tests/clients", "tests/compat", "tests/compose", "tests/guides", "tests/leaves", "tests/limits", "tests/pipelines", "tests/sites", "tests/upgrade", "tests/kube"]')
 "$venv/bin/ruff" format --check "${ruff[@]}" "${files[@]}"
 "$venv/bin/ruff" check "${ruff[@]}" "${files[@]}"
 printf '%s\n' "${files[@]}" | grep -v -e '/test_' -e '^tests/kube/' \

@@ -33,6 +33,9 @@ need promtool tools/unpack-debian-program.sh promtool promtool prometheus
 need 'Kubernetes and Helm (from micromamba)' tests/kube/cluster tools
 need 'buf (from micromamba)' tools/install-conda.sh buf buf=1.66.0
 need Node install_node
+need curl tools/install-debian.sh curl curl
+need jq tools/install-debian.sh jq jq
+need ip tools/install-debian.sh ip iproute2
 need 'Go (from micromamba)' tools/install-conda.sh go go-nocgo=1.26.3
 need moto tools/install-venv.sh "$target/moto" tests/s3/requirements.txt
 need 'the Python packages of the tests' tools/lint-python.sh --install
