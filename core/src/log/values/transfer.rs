@@ -239,8 +239,8 @@ impl<D: Disk> Import<D> {
             return Ok(());
         }
         let what = format!(
-            "this node lacks {} MiB of data and has space for {} MiB; it frees its old data only afterwards, so remove jobs, or replace it if its volume cannot grow",
-            needed >> 20,
+            "this node lacks {} MiB of data and has space for {} MiB; it frees its old data only afterwards, so remove jobs, enlarge its volume, or replace it",
+            needed.div_ceil(1 << 20),
             free >> 20
         );
         Err(LogError::Full { what })
