@@ -118,15 +118,13 @@ def code_blocks(page: Path, language: str) -> list[tuple[str, str]]:
 
 def examples(name: str) -> tuple[str, list[tuple[str, str]]]:
     """Returns the Cargo lines and the programs of the README of an unpacked crate."""
-    readme = setup = UNPACKED / name / "README.md"
-    # The command line has no public library, so the README of the repository takes its place. It links its Cargo lines.
-    if name == "quorate":
-        readme, setup = ROOT / "README.md", ROOT / "docs/getting-started.md"
-    lines = "".join(text for _, text in code_blocks(setup, "toml") if "dependencies]" in text)
+    # The command line has no public library, so the README of the repository takes its place.
+    readme = ROOT / "README.md" if name == "quorate" else UNPACKED / name / "README.md"
+    lines = "".join(text for _, text in code_blocks(readme, "toml") if "dependencies]" in text)
     programs = code_blocks(readme, "rust")
     # Applications use a store only through quorate-leader-election.
     assert programs or name.startswith("quorate-store-"), f"{name}: add a program to {readme}"
-    assert lines or not programs, f"{name}: add the Cargo lines of the programs to {setup}"
+    assert lines or not programs, f"{name}: add the Cargo lines of the programs to {readme}"
     return lines, programs
 
 

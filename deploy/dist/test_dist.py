@@ -91,11 +91,11 @@ class DistTest(unittest.TestCase):
     def test_every_user_can_read_each_file(self):
         self.assertEqual({path.stat().st_mode & 0o777 for path in DIST.iterdir()}, {0o644})
 
-    def test_the_wheel_alone_runs_the_pipeline_of_the_readme(self):
+    def test_the_wheel_alone_runs_the_first_pipeline_of_the_manual(self):
         self.run_program(sys.executable, "-m", "venv", "venv")
         self.run_program("venv/bin/pip", "install", "--no-index", "--find-links", DIST, "quorate-client[cli]")
-        (self.dir / "lines.toml").write_text(block("README.md", "toml", "lines.toml"))
-        script = commands("README.md", "lines.toml")
+        (self.dir / "lines.toml").write_text(block("docs/getting-started.md", "toml", "lines.toml"))
+        script = commands("docs/getting-started.md", "lines.toml")
         output = self.run_program("bash", "-ec", script, PATH=f"{self.dir}/venv/bin:/usr/bin:/bin")
         self.assertEqual(output.splitlines()[-1], "500")
         self.run_program("venv/bin/python", "-c", "import quorate")

@@ -34,10 +34,6 @@ class DocsTest(Test):
             self.assertIn(name, Path(__file__).read_text())
         self.python("-m", "mypy", "--strict", *names).finish()
 
-    def test_the_readme_and_the_tutorial_have_the_same_programs(self):
-        for language in "python", "rust":
-            self.assertEqual(blocks("README.md", language), blocks("docs/getting-started.md", language))
-
     def test_the_quickstart(self) -> None:
         self.write_examples("docs/getting-started.md")
         self.assertEqual(self.python("hello.py", QUORATE_SERVERS=self.dev()[0]).finish(), "hello world\n")

@@ -36,3 +36,8 @@ pub async fn open(place: Option<String>) -> anyhow::Result<Queue> {
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct Readme;
+
+// `make test-full` runs the program of this guide. Here, it is only compiled.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guides/rust-service.md")]
+struct ServiceGuide;

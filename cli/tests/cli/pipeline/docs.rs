@@ -62,15 +62,8 @@ fn the_examples_of_the_docs_work() {
         std::fs::read_to_string(format!("{}/../{page}", env!("CARGO_MANIFEST_DIR"))).unwrap()
     };
     follow(&read("docs/pipelines.md"));
-    for (page, heading) in [
-        ("README.md", "Start with a pipeline"),
-        ("docs/getting-started.md", "A pipeline"),
-    ] {
-        let page = read(page);
-        follow(
-            page.split("\n## ")
-                .find(|it| it.starts_with(heading))
-                .unwrap(),
-        );
-    }
+    let page = read("docs/getting-started.md");
+    let mut sections = page.split("\n## ");
+    let pipeline = sections.find(|section| section.starts_with("A pipeline"));
+    follow(pipeline.unwrap());
 }
