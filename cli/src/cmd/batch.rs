@@ -7,7 +7,6 @@ use crate::output::Output;
 use crate::progress::watch_batch;
 use crate::view::Page;
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_core::output::Destination;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_runner::inputs::job_of;
 use quorate_work_queue::machine::{BatchId, OnDead, limits};
@@ -150,7 +149,7 @@ impl Batch {
                 let new_queue_note = note_if_queue_is_new(client, &queue).await;
                 let batch = options.create(client, &queue).await?;
                 if let Some(note) = new_queue_note {
-                    Destination::Stderr.line(note);
+                    output.notice(note);
                 }
                 if batch.is_existing() {
                     output.note("a batch with this key exists already");

@@ -13,7 +13,6 @@ use crate::table::Table;
 use clap::Args;
 use quorate_core::clock;
 use quorate_core::error::Hint;
-use quorate_core::output::Destination;
 use quorate_core::retry::lacks_room;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::text;
@@ -236,7 +235,7 @@ impl Submit {
                 is_sealed = created.view().await?.expected.is_some();
                 // This is printed even without a terminal. Otherwise, a script that reuses a key by mistake would give no sign
                 // of it.
-                Destination::Stderr.line(format_args!(
+                output.notice(format_args!(
                     "the batch {id} with this key exists already; continuing it"
                 ));
             }
@@ -277,7 +276,7 @@ impl Submit {
         let count = submitted.jobs.len();
         let duplicates = submitted.jobs.iter().filter(|row| row.duplicate).count();
         if let Some(note) = new_queue_note.filter(|_| count > 0) {
-            Destination::Stderr.line(note);
+            output.notice(note);
         }
         output.note(format!(
             "{} in {}, {duplicates} of them existed already",
