@@ -176,10 +176,10 @@ test-guides: test-build-all
 	python3 -B -m unittest discover --quiet --start-directory tests/guides
 	tests/guides/follow.py $(BIN) $(filter-out $(RUST_GUIDE),$(wildcard docs/guides/*.md))
 
-# This guide builds a new project against the last commit.
-test-guides-long:
+# The guide to Rust builds a new project against the last commit. The examples of the other pages are written like guides.
+test-guides-long: test-build-all
 	$(NEEDS_FOR_GUIDES)
-	tests/guides/follow.py $(BIN) $(RUST_GUIDE)
+	tests/guides/follow.py $(BIN) $(RUST_GUIDE) docs/{local-runs,pipeline-cache,pipeline-results,resume}.md
 
 # ENGINE=podman runs the same tests with Podman.
 test-images test-images-long: test-build-all

@@ -358,7 +358,7 @@ fn the_doctor_examines_the_store() {
     assert!(problem(&[]).contains("ignores If-None-Match"));
 }
 
-/// Measures the conditions that the test server enforces, for the table in docs/blobs.md.
+/// Measures the conditions that the test server enforces, for the table in docs/buckets.md.
 #[test]
 #[ignore = "needs moto"]
 fn the_test_server_enforces_the_documented_conditions() {
