@@ -19,7 +19,9 @@ pub(super) const CONSUMER: &str = "bench";
 const VERSION_MIN: (u32, u32) = (2, 10);
 const HOW_TO_INSTALL: &str = "`make bench-nats` installs nats-server 2.10";
 /// Time limit for the bootstrap of the cluster.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Now and then, a new cluster elects its leader before the third server has joined, and then finds no place for three replicas.
+const STARTS_MAX: usize = 3;
 /// Time limit for one attempt to create the stream. During an election, the servers drop requests without a response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two checks of a cluster that starts.
@@ -67,13 +69,22 @@ impl Cluster {
                 format!("--routes={}", all.join(",")),
             ]
         };
-        let mut servers = Servers::start("nats", program, load.data_dir.as_deref(), args)?;
         let in_flight = load.connections * load.inflight;
-        let leader_port = wait_ready(&mut servers, in_flight).await?;
-        Ok(Self {
-            servers,
-            leader_port,
-        })
+        let mut starts = 0;
+        loop {
+            let mut servers = Servers::start("nats", program, load.data_dir.as_deref(), args)?;
+            starts += 1;
+            match wait_ready(&mut servers, in_flight).await {
+                Ok(leader_port) => {
+                    return Ok(Self {
+                        servers,
+                        leader_port,
+                    });
+                }
+                Err(error) if starts == STARTS_MAX => return Err(error),
+                Err(_) => note("NATS did not become ready; starting a new cluster"),
+            }
+        }
     }
 }
 
