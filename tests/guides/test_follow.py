@@ -54,7 +54,7 @@ class FollowTest(unittest.TestCase):
         self.assertTrue(
             self.passes(
                 console("$ mkdir project && cd project", "$ word='two", "lines'"),
-                "```sh\n# late.sh\nsleep 0.3; echo \"$1\" > late\n```\n",
+                '```sh\n# late.sh\nsleep 0.3; echo "$1" > late\n```\n',
                 console('$ sh late.sh \\\n"$word" &'),
                 console("$ cat late", "two", "lines", mark="repeat"),
             )
