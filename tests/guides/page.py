@@ -4,7 +4,9 @@ import re
 import subprocess
 from dataclasses import dataclass, field
 
-BLOCK = re.compile(r"^(?:<!-- (?P<mark>\w+) -->\n+)?```(?P<language>[^\n]*)\n(?P<text>.*?)^```$", re.M | re.S)
+BLOCK = re.compile(
+    r"^(?:<!-- (?P<mark>\w+) -->\n+)?```(?P<language>[^\n]*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL
+)
 FILE_NAME = re.compile(r"(?:#|//) ([\w./-]+\.\w+)\n")
 
 

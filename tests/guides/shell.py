@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 # bash reports a background job that a signal has ended. A reader sees that at some later prompt.
-JOB_NOTICE = re.compile(r"^(?:bash: line \d+: +\d+|\[\d+\][-+ ]) +(?:Killed|Terminated|Done|Exit \d+).*\n", re.M)
+JOB_NOTICE = re.compile(
+    r"^(?:bash: line \d+: +\d+|\[\d+\][-+ ]) +(?:Killed|Terminated|Done|Exit \d+).*\n", re.MULTILINE
+)
 
 
 @dataclass
