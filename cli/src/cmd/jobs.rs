@@ -60,7 +60,7 @@ A worker stores the last 1 MiB in the blob store when the attempt ends. Without 
         after_help = "Example:\n  quorate jobs cancel j10000000000000007\n\n`quorate queue cancel` cancels the jobs that match a filter."
     )]
     Cancel(JobIds),
-    /// Make dead or delayed jobs ready now, and count their attempts from 0
+    /// Make dead or delayed jobs ready now, and count their failures from 0
     #[command(
         after_help = "Example:\n  quorate jobs retry j10000000000000007\n\n`quorate queue retry` retries the jobs that match a filter."
     )]

@@ -99,7 +99,7 @@ class Queue(BaseQueue):
         return run(_causes.causes(self._client, self.name))
 
     def retry(self, job_id: str) -> None:
-        """Makes a dead or delayed job ready now, and resets its attempts."""
+        """Makes a dead or delayed job ready now, and counts its failures from 0."""
         run(_jobs.control(self._client, job_id, "retry"))
 
     def skip(self, job_id: str) -> None:
