@@ -3833,7 +3833,7 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CancelJobs"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes a dead or delayed job ready now and resets its attempts.
+        /// Makes a dead or delayed job ready now, and resets its counts of failures, lost leases and releases.
         pub async fn retry_job(
             &mut self,
             request: impl tonic::IntoRequest<super::RetryJobRequest>,
@@ -4852,7 +4852,7 @@ pub mod queues_server {
             tonic::Response<super::CancelJobsResponse>,
             tonic::Status,
         >;
-        /// Makes a dead or delayed job ready now and resets its attempts.
+        /// Makes a dead or delayed job ready now, and resets its counts of failures, lost leases and releases.
         async fn retry_job(
             &self,
             request: tonic::Request<super::RetryJobRequest>,
