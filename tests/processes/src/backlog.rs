@@ -1,19 +1,25 @@
 //! Numbered jobs that must come back whole and in order.
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use bytes::Bytes;
 use quorate_core::types::Name;
-use quorate_work_queue::machine::{Command, Completion, LeaseRequest, NewJob, Settle, Settlement};
+use quorate_work_queue::machine::{
+    Command, Completion, Lease, LeaseRequest, NewJob, SessionId, Settle, Settlement,
+};
 use quorate_work_queue::service::RequestContext;
 use quorate_work_queue::{Queue, Settings};
+use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The payloads in one request, in bytes. Larger ones cause elections on a busy host, if the nodes are not optimized.
 const REQUEST_BYTES: u64 = 128 << 10;
 
 /// The time limit for a request, and the duration of a lease. It includes elections on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The pause after a request that has found no ready job.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The shortest time for which a queue can keep completed jobs.
 const RETENTION_MS: u64 = 10_000;
@@ -76,24 +82,9 @@ impl Backlog {
     /// # Errors
     /// A request fails, or a job is missing, damaged, out of order or unexpected.
     pub async fn drain(&self, mut numbers: Range<u64>) -> anyhow::Result<()> {
-        let caller = RequestContext {
-            timeout: TIMEOUT,
-            ..RequestContext::default()
-        };
-        let (service, mut session) = (self.queue.service(), None);
+        let mut session = None;
         loop {
-            let request = Command::lease(LeaseRequest {
-                queue: self.name.clone(),
-                worker: "worker".into(),
-                session,
-                max: self.jobs_per_request() as u32,
-                lease_ms: None,
-                heartbeat: 0,
-                provides: Default::default(),
-                temporary_ms: None,
-            });
-            let (opened, leases) = service.execute(&caller, request).await?.leased()?;
-            session = Some(opened);
+            let leases = self.complete_next(&mut session).await?;
             if leases.is_empty() {
                 ensure!(numbers.is_empty(), "the jobs {numbers:?} are missing");
                 return Ok(());
@@ -102,20 +93,81 @@ impl Backlog {
                 let expected = numbers.next();
                 ensure!(
                     expected.is_some_and(|number| lease.payload == self.payload(number)),
-                    "the next number is {expected:?}, but job {} has another payload, which begins with {:?}",
-                    lease.job,
-                    lease.payload.slice(..lease.payload.len().min(16))
+                    "the next number is {expected:?}, but {}",
+                    describe(lease)
                 );
             }
-            let settle = leases.iter().map(|lease| Settle {
-                lease: lease.id,
-                session: None,
-                settlement: Settlement::Complete(Completion::default()),
-            });
-            let settle = settle.collect();
-            let reply = service.execute(&caller, Command::Settle { settle, then: None });
-            let (outcomes, _) = reply.await?.settled()?;
-            outcomes.into_iter().collect::<Result<(), _>>()?;
         }
     }
+
+    /// Like [`Backlog::drain`], but in any order, and waits for the jobs. A leader delays a job whose repair is slow.
+    ///
+    /// # Errors
+    /// A request fails, or a job is missing, damaged or unexpected.
+    pub async fn drain_during_repair(&self, numbers: Range<u64>) -> anyhow::Result<()> {
+        let mut missing = BTreeSet::from_iter(numbers);
+        let (mut session, mut last_job) = (None, Instant::now());
+        while !missing.is_empty() {
+            let leases = self.complete_next(&mut session).await?;
+            if leases.is_empty() {
+                ensure!(
+                    last_job.elapsed() < TIMEOUT,
+                    "the jobs {missing:?} are missing"
+                );
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            for lease in &leases {
+                let is_its_number = |number: &u64| lease.payload == self.payload(*number);
+                let Some(number) = missing.iter().copied().find(is_its_number) else {
+                    bail!("{}", describe(lease));
+                };
+                missing.remove(&number);
+                last_job = Instant::now();
+            }
+        }
+        self.drain(0..0).await
+    }
+
+    /// Leases the next jobs, completes them, and returns their leases. The first call opens the session.
+    async fn complete_next(&self, session: &mut Option<SessionId>) -> anyhow::Result<Vec<Lease>> {
+        let caller = RequestContext {
+            timeout: TIMEOUT,
+            ..RequestContext::default()
+        };
+        let service = self.queue.service();
+        let request = Command::lease(LeaseRequest {
+            queue: self.name.clone(),
+            worker: "worker".into(),
+            session: *session,
+            max: self.jobs_per_request() as u32,
+            lease_ms: None,
+            heartbeat: 0,
+            provides: Default::default(),
+            temporary_ms: None,
+        });
+        let (opened, leases) = service.execute(&caller, request).await?.leased()?;
+        *session = Some(opened);
+        if leases.is_empty() {
+            return Ok(leases);
+        }
+        let settle = leases.iter().map(|lease| Settle {
+            lease: lease.id,
+            session: None,
+            settlement: Settlement::Complete(Completion::default()),
+        });
+        let settle = settle.collect();
+        let reply = service.execute(&caller, Command::Settle { settle, then: None });
+        let (outcomes, _) = reply.await?.settled()?;
+        outcomes.into_iter().collect::<Result<(), _>>()?;
+        Ok(leases)
+    }
+}
+
+/// Describes a lease whose payload is not expected.
+fn describe(lease: &Lease) -> String {
+    let start = lease.payload.slice(..lease.payload.len().min(16));
+    format!(
+        "job {} has an unexpected payload, which begins with {start:?}",
+        lease.job
+    )
 }

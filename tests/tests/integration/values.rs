@@ -6,7 +6,7 @@ use quorate_processes::Cluster;
 use quorate_processes::backlog::Backlog;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::QueueStateMachine;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(300);
 
@@ -40,6 +40,18 @@ fn flip_a_bit(cluster: &Cluster) {
     std::fs::write(path, bytes).unwrap();
 }
 
+/// Waits until node 1 has counted damage and its repair. The node may deliver the repaired jobs before it counts them.
+async fn wait_for_repair(cluster: &Cluster) {
+    let end = Instant::now() + PATIENCE;
+    for event in ["damaged", "repaired"] {
+        let name = format!("quorate_values_{event}_total");
+        while cluster.metric(1, &name).await.unwrap() == 0 {
+            assert!(Instant::now() < end, "{name}:\n{}", cluster.log_tail(1));
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_repairs_a_damaged_payload_with_the_copy_of_a_peer() {
     let _turn = crate::ONE_CLUSTER.lock().await;
@@ -47,12 +59,8 @@ async fn a_leader_repairs_a_damaged_payload_with_the_copy_of_a_peer() {
     flip_a_bit(&cluster);
     cluster.start_node(1).unwrap();
     cluster.make_leader(1, PATIENCE).await.unwrap();
-    backlog.drain(0..JOBS_PER_MIB).await.unwrap();
-    for event in ["damaged", "repaired"] {
-        let name = format!("quorate_values_{event}_total");
-        let count = cluster.metric(1, &name).await.unwrap();
-        assert!(count > 0, "{name}:\n{}", cluster.log_tail(1));
-    }
+    backlog.drain_during_repair(0..JOBS_PER_MIB).await.unwrap();
+    wait_for_repair(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -79,9 +87,8 @@ async fn adopted_segments_outlast_a_kill_of_all_nodes_and_a_peer_repairs_them() 
         cluster.start_node(id).unwrap();
     }
     cluster.make_leader(1, PATIENCE).await.unwrap();
-    backlog.drain(0..jobs).await.unwrap();
-    let repaired = cluster.metric(1, "quorate_values_repaired_total").await;
-    assert!(repaired.unwrap() > 0, "{}", cluster.log_tail(1));
+    backlog.drain_during_repair(0..jobs).await.unwrap();
+    wait_for_repair(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
