@@ -41,8 +41,6 @@ services:
     environment:
       QUORATE_LISTEN: 0.0.0.0:7072
       QUORATE_TOKEN_FILE: /secrets/token
-      # Docker can stall the disk while it builds an image. With the default, a stall of about a second would fail requests.
-      QUORATE_RAFT_TIMEOUT_MS: 2000
       # This port needs no token, so only the health check may reach it.
       QUORATE_OPS_LISTEN: 127.0.0.1:7172
       QUORATE_BLOBS: file:///blobs

@@ -705,9 +705,7 @@ def main() -> None:
         stack.callback(engine.remove_containers, base)
         common = ["ENV PATH=/opt/tools:/bin", "ENV SIZE=small", 'ENTRYPOINT ["/none"]', "USER 1234", "WORKDIR /opt"]
         red, blue = (engine.image(*common, f"ENV COLOR={it}") for it in ("red", "blue"))
-        # The engine can stall the disk for seconds. With the default timeout, the node would resign and fail a request.
-        server = Server(stack, "work-queue", base / "data").start(quorate, {"QUORATE_RAFT_TIMEOUT_MS": "2000"})
-        shared = Shared(quorate, base, engine, server, red, blue)
+        shared = Shared(quorate, base, engine, Server(stack, "work-queue", base / "data").start(quorate), red, blue)
         # The tests mostly wait for the engine or for a lease.
         pool = ThreadPoolExecutor(3)
         stack.callback(pool.shutdown, cancel_futures=True)

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// before the replica stops. A single damaged message must not stop a follower, whereas a real problem shows again in the next
 /// heartbeat.
 pub(super) const HEARTBEATS_BEFORE_HALT: u32 = 3;
-/// The limit on the time that a slow write gains for the next one.
+/// The limit on the time that a slow write gains for the next one. The only voter gives each write this time.
 const SLOW_WRITE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 impl<M: StateMachine> Replica<M> {
@@ -87,13 +87,17 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Whether the oldest write counts as stuck. A disk that has just been slow gets more time, unless a faster one can take over the
-    /// leadership. Otherwise, no leader would last for one write while all disks are slow.
+    /// leadership. Otherwise, no leader would last for one write while all disks are slow. No node can replace the only voter, so it
+    /// steps down only to report a disk that hangs.
     fn is_write_overdue(&self, now: ClockReading) -> bool {
         let age = self.pending_writes.age(self.group.loop_clock.reading());
         let last = self.pending_writes.last_write_time();
+        let patience = match self.raw.raft.prs().is_singleton() {
+            true => SLOW_WRITE_TIMEOUT_MAX,
+            false => (last * 3).min(SLOW_WRITE_TIMEOUT_MAX),
+        };
         age > self.election_timeout.max() * 2
-            && (age > (last * 3).min(SLOW_WRITE_TIMEOUT_MAX)
-                || (self.is_leader() && self.has_slowest_disk(last, now)))
+            && (age > patience || (self.is_leader() && self.has_slowest_disk(last, now)))
     }
 
     fn tick(&mut self, now: ClockReading) {

@@ -249,12 +249,26 @@ fn slow_disks_cause_no_election_and_delay_no_read() {
 }
 
 #[test]
+fn a_single_node_waits_for_one_slow_write() {
+    let mut cluster = Cluster::new(1, 29);
+    cluster.execute(add());
+    let status = |cluster: &Cluster| cluster.nodes[0].status.clone().unwrap();
+    let term = status(&cluster).term;
+    cluster.nodes[0].disk_delay = 4_000_000_000;
+    let slow = cluster.propose(0, add(), None);
+    cluster.run(3_900);
+    assert!(status(&cluster).ready);
+    assert_eq!(cluster.wait(slow).reply(), Reply::Value(2));
+    assert_eq!(status(&cluster).term, term, "there was no other election");
+}
+
+#[test]
 fn a_single_node_recovers_after_its_disk_hung() {
     let mut cluster = Cluster::new(1, 26);
     cluster.execute(add());
-    cluster.nodes[0].disk_delay = 2_000_000_000;
+    cluster.nodes[0].disk_delay = 7_000_000_000;
     let slow = cluster.propose(0, add(), None);
-    cluster.run(1_000);
+    cluster.run(6_000);
     assert_eq!(cluster.leader(), None);
     cluster.nodes[0].disk_delay = 200_000;
     cluster.run(3_000);
