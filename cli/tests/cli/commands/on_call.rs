@@ -1,6 +1,6 @@
 //! Tests the commands of an incident: find the causes of failed jobs, retry one cause, and find one job.
 
-use crate::support::{Dev, send, text, until};
+use crate::support::{Dev, TIMEOUT, poll, send, text, until};
 use serde_json::{Value, json};
 
 fn post(dev: &Dev, path: &str, body: &Value) -> Value {
@@ -182,7 +182,12 @@ fn a_lack_of_memory_is_reported_with_the_largest_queues() {
     let label = |number| (format!("key{number}"), json!("x".repeat(1_000)));
     let labels: Value = (0..16).map(label).collect();
     let body = json!({"jobs": vec![json!({"payload": 1, "labels": labels}); 20]}).to_string();
-    while send(dev.address, "POST /v1/queues/big/jobs", "", body.as_bytes()).0 < 300 {}
+    // On a busy host, a request can also fail for another reason.
+    poll(TIMEOUT, || {
+        let response = text(&send(dev.address, "POST /v1/queues/big/jobs", "", body.as_bytes()).1);
+        let is_full = response.contains("give every node more memory");
+        is_full.then_some(()).ok_or(response)
+    });
     // A node measures its usage periodically.
     until("the cluster reports its memory", || {
         run(&dev, 0, "why").0.contains("memory")
