@@ -92,9 +92,10 @@ impl<M: StateMachine> Replica<M> {
     fn is_write_overdue(&self, now: ClockReading) -> bool {
         let age = self.pending_writes.age(self.group.loop_clock.reading());
         let last = self.pending_writes.last_write_time();
-        let patience = match self.raw.raft.prs().is_singleton() {
-            true => SLOW_WRITE_TIMEOUT_MAX,
-            false => (last * 3).min(SLOW_WRITE_TIMEOUT_MAX),
+        let patience = if self.raw.raft.prs().is_singleton() {
+            SLOW_WRITE_TIMEOUT_MAX
+        } else {
+            (last * 3).min(SLOW_WRITE_TIMEOUT_MAX)
         };
         age > self.election_timeout.max() * 2
             && (age > patience || (self.is_leader() && self.has_slowest_disk(last, now)))

@@ -106,7 +106,8 @@ impl Backlog {
     /// A request fails, or a job is missing, damaged or unexpected.
     pub async fn drain_during_repair(&self, numbers: Range<u64>) -> anyhow::Result<()> {
         let mut missing = BTreeSet::from_iter(numbers);
-        let (mut session, mut last_job) = (None, Instant::now());
+        let mut session = None;
+        let mut last_job = Instant::now();
         while !missing.is_empty() {
             let leases = self.complete_next(&mut session).await?;
             if leases.is_empty() {
@@ -125,6 +126,7 @@ impl Backlog {
                 last_job = Instant::now();
             }
         }
+        // No other job may be left.
         self.drain(0..0).await
     }
 
