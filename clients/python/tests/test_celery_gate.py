@@ -4,7 +4,6 @@ import os
 import signal
 import sys
 import time
-from importlib.util import find_spec
 from typing import Any
 from unittest import skipUnless
 
@@ -182,7 +181,6 @@ class SoloTest(PreforkTest):
     pool = "solo"
 
 
-@skipUnless(find_spec("eventlet"), "eventlet is not installed")
 class EventletTest(PreforkTest):
     pool = "eventlet"
 

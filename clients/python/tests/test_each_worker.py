@@ -267,3 +267,7 @@ class CelerySolo(OfCelery, Each):
 
 class CeleryGevent(OfCelery, Each):
     options = "--pool gevent"
+
+
+class CeleryEventlet(OfCelery, Each):
+    options = "--pool eventlet"
