@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_core::error::{Error, Hint, Kind};
 use quorate_core::output::Destination;
-use quorate_core::text::{on_one_line, printable};
+use quorate_core::text::{count, on_one_line, printable};
 use quorate_work_queue::machine::{
     BatchState, BatchView, Counts, JobId, JobView, QueueEvent, QueueView, Rule, State,
 };
@@ -278,16 +278,28 @@ pub(crate) async fn watch_queue(
         let Counts { leased, dead, .. } = view.counts;
         let done = view.counts.completed + dead + view.counts.cancelled;
         let left = view.counts.unfinished();
+        let is_drained = until_drained && !view.draining;
+        let notice = if is_drained {
+            end_of_drain(name, left)
+        } else {
+            String::new()
+        };
         Ok(Snapshot {
             progress: Progress::Bar(done, done + left, format!("{leased} running, {dead} dead")),
             waiting: obstacles(&view),
-            notice: String::new(),
-            succeeded: (left == 0 || until_drained && !view.draining).then_some(dead == 0),
+            notice,
+            succeeded: (left == 0 || is_drained).then_some(dead == 0),
             view,
         })
     };
     let change = |view: &QueueView| (view.counts, obstacles(view).is_empty());
     watch(output, format!("queue {name}"), get, change).await
+}
+
+/// Returns the line about a drain that has ended. A queue that was resumed, or that has new jobs, still needs its workers.
+fn end_of_drain(name: &str, unfinished: u64) -> String {
+    let jobs = count(unfinished, "unfinished job");
+    format!("The drain has ended. Queue {name} has {jobs}, and accepts new jobs again.\n")
 }
 
 /// Returns why a queue waits. While jobs run, it is normal that others wait for a worker, a delay or a dependency.

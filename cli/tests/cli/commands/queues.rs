@@ -1,7 +1,9 @@
 //! Tests the commands that configure and control queues.
 
-use crate::support::{Dev, text};
+use crate::chain::wait;
+use crate::support::{Dev, text, until};
 use serde_json::json;
+use std::process::Stdio;
 
 #[test]
 fn an_operator_pauses_redrives_purges_and_deletes() {
@@ -127,6 +129,33 @@ fn settings_and_pipelines_keep_the_pause_of_a_queue_and_a_quarantine() {
         dev.get("/v1/workers/w")["queues"][0]["state"],
         "quarantined"
     );
+}
+
+#[test]
+fn a_watched_drain_reports_its_end_and_the_jobs_that_remain() {
+    let dev = Dev::start();
+    dev.ends(0, &["submit", "q", "x"]);
+    let log_of_drain_ended_by = |ending: &[&str]| {
+        let log = std::fs::File::create(dev.path("log")).unwrap();
+        let mut drain = dev.command(&["queue", "drain", "q", "--watch"]);
+        let drain = drain.stdout(Stdio::null()).stderr(log).spawn().unwrap();
+        until("the queue drains", || {
+            dev.get("/v1/queues/q")["draining"] == true
+        });
+        dev.ends(0, ending);
+        assert_eq!(wait(drain), 0);
+        std::fs::read_to_string(dev.path("log")).unwrap()
+    };
+    let resumed = log_of_drain_ended_by(&["queue", "resume", "q"]);
+    let expected = "The drain has ended. Queue q has 1 unfinished job,";
+    assert!(resumed.contains(expected), "{resumed}");
+
+    let emptied = log_of_drain_ended_by(&["queue", "purge", "q", "--yes"]);
+    let expected = "The drain has ended. Queue q has 0 unfinished jobs,";
+    assert!(emptied.contains(expected), "{emptied}");
+
+    let watched = text(&dev.ends(0, &["queue", "get", "q", "--watch"]).stderr);
+    assert!(!watched.contains("drain"), "{watched}");
 }
 
 /// Proves what docs/queues.md states about steps, days and weekdays.
