@@ -1,6 +1,6 @@
 # The images of Quorate, for the processor of this host. Only Docker is needed, with or without BuildKit:
 #
-#   docker build --target work-queue --tag quorate/work-queue:0.1.3 .
+#   docker build --target work-queue --tag quorate/work-queue:0.2.0 .
 #
 # The targets are work-queue, leader-election, scatter-gather and quorate. `make images` and `make dist` read these stages and
 # `common` from this file, so it is the only definition of the images. deploy/images/build expects no empty line in a stage.

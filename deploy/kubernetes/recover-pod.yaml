@@ -19,7 +19,7 @@ spec:
   containers:
     - name: recover
       # Use the registry and the version of the replicas.
-      image: quorate/quorate:0.1.3
+      image: quorate/quorate:0.2.0
       # With --dry-run instead of --yes, it only checks the data and prints the last entry.
       args: [cluster, unsafe-recover, work-queue, --data-dir=/var/lib/quorate, --yes]
       resources:

@@ -3,12 +3,12 @@
 # Dockerfile, only these lines are new:
 #
 #   FROM your/application:1.2.3
-#   COPY --from=quorate/quorate:0.1.3 /quorate /quorate
+#   COPY --from=quorate/quorate:0.2.0 /quorate /quorate
 #   ENTRYPOINT ["/quorate"]
 #   CMD ["work", "QUEUE", "--", "/your/command"]
 FROM scratch
 ADD rootfs.tar /
-COPY --from=quorate/quorate:0.1.3 /quorate /quorate
+COPY --from=quorate/quorate:0.2.0 /quorate /quorate
 USER 65532:65532
 ENTRYPOINT ["/quorate"]
 CMD ["work", "letters", "--", "/worker.sh"]

@@ -1,6 +1,6 @@
 # The transcoder with Debian's ffmpeg. In the unpacked archive of a release, for the processor of your nodes:
 #
-#   docker build --file share/transcode/Dockerfile --tag registry.example/transcode:0.1.3 bin
+#   docker build --file share/transcode/Dockerfile --tag registry.example/transcode:0.2.0 bin
 #
 # A base that already has ffmpeg keeps its own.
 ARG BASE=debian:12-slim

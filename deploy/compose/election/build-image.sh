@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds example/elected:0.1.3 from perl of this host, and example/pause:0.1.3.
+# Builds example/elected:0.2.0 from perl of this host, and example/pause:0.2.0.
 set -euo pipefail
 cd "$(dirname "$0")"
 context=$(mktemp -d)
@@ -8,5 +8,5 @@ perl_base=$(perl -e 'use IO::Socket::INET; print $INC{"strict.pm"} =~ s{/strict\
 ../../images/pack-host-files.sh "$context/rootfs.tar" "$(command -v perl)=/usr/bin/perl" "$perl_base" app.pl=/app.pl
 mkdir "$context/shared"
 touch "$context/shared/.keep"
-../../images/docker-build --tag example/elected:0.1.3 --file Dockerfile "$context"
+../../images/docker-build --tag example/elected:0.2.0 --file Dockerfile "$context"
 ../pause/build-image.sh

@@ -6,7 +6,7 @@
 # with a higher fencing token, and exit with 0.
 
 x-replica: &replica
-  image: quorate/leader-election:0.1.3
+  image: quorate/leader-election:0.2.0
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -39,14 +39,14 @@ x-after-election: &after-election
 # A container gets a new network when it restarts, and those that have joined the old one lose theirs. An idle container
 # therefore owns each shared network.
 x-pod: &pod
-  image: example/pause:0.1.3
+  image: example/pause:0.2.0
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   restart: unless-stopped
 
 x-sidecar: &sidecar
-  image: quorate/leader-election:0.1.3
+  image: quorate/leader-election:0.2.0
   command: [sidecar]
   read_only: true
   cap_drop: [ALL]
@@ -58,7 +58,7 @@ x-sidecar: &sidecar
   volumes: ["secrets:/run/quorate/secrets:ro"]
 
 x-app: &app
-  image: example/elected:0.1.3
+  image: example/elected:0.2.0
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -70,7 +70,7 @@ x-app: &app
 
 services:
   certs:
-    image: quorate/quorate:0.1.3
+    image: quorate/quorate:0.2.0
     command: [cluster, certs, --dir, /var/lib/quorate, --cluster, compose, --nodes, "3", --host, election-1, --host, election-2, --host, election-3]
     read_only: true
     cap_drop: [ALL]

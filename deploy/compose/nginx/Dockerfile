@@ -6,7 +6,7 @@
 #   COPY adapters.toml /etc/quorate/
 FROM scratch
 ADD rootfs.tar /
-COPY --from=quorate/quorate:0.1.3 /quorate /quorate
+COPY --from=quorate/quorate:0.2.0 /quorate /quorate
 USER 65532:65532
 ENV QUORATE_ADAPTERS_FILE=/etc/quorate/adapters.toml QUORATE_OPS_LISTEN=0.0.0.0:7174
 EXPOSE 8080 7174

@@ -9,7 +9,7 @@
 
 services:
   nginx:
-    image: example/nginx:0.1.3
+    image: example/nginx:0.2.0
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

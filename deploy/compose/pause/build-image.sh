@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds example/pause:0.1.3 from `sleep` of this host.
+# Builds example/pause:0.2.0 from `sleep` of this host.
 set -euo pipefail
 cd "$(dirname "$0")"
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 ../../images/pack-host-files.sh "$context/rootfs.tar" "$(command -v sleep)=/sleep"
-../../images/docker-build --tag example/pause:0.1.3 --file Dockerfile "$context"
+../../images/docker-build --tag example/pause:0.2.0 --file Dockerfile "$context"

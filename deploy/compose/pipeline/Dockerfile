@@ -1,7 +1,7 @@
 # The pipeline, the programs of this host that it needs, and the quorate binary (see image).
 FROM scratch
 ADD rootfs.tar /
-COPY --from=quorate/quorate:0.1.3 /quorate /quorate
+COPY --from=quorate/quorate:0.2.0 /quorate /quorate
 USER 65532:65532
 ENV PATH=/bin
 ENTRYPOINT ["/quorate"]

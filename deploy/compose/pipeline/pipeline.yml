@@ -14,7 +14,7 @@ x-s3-env: &s3-env
 
 services:
   s3:
-    image: example/s3:0.1.3
+    image: example/s3:0.2.0
     command: [server, /data, --quiet, --certs-dir, /tmp/certs]
     read_only: true
     cap_drop: [ALL]
@@ -36,14 +36,14 @@ services:
   queue-3: { environment: *s3-env }
 
   worker:
-    image: example/pipeline:0.1.3
+    image: example/pipeline:0.2.0
     command: [pipeline, work, /words.toml, --slots, "2", --work-dir, /work]
     depends_on:
       s3: { condition: service_started }
     environment: *s3-env
 
   producer:
-    image: example/pipeline:0.1.3
+    image: example/pipeline:0.2.0
     entrypoint: [/bin/sh]
     command: [/client.sh]
     depends_on:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds example/search:0.1.3 from the example in this repository, and example/pause:0.1.3.
+# Builds example/search:0.2.0 from the example in this repository, and example/pause:0.2.0.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 search=${SEARCH:-${CARGO_TARGET_DIR:-target}/debug/search}
@@ -8,5 +8,5 @@ context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 deploy/images/pack-host-files.sh "$context/rootfs.tar" "$search=/search"
 cp deploy/compose/search/Dockerfile "$context"
-deploy/images/docker-build --tag example/search:0.1.3 "$context"
+deploy/images/docker-build --tag example/search:0.2.0 "$context"
 deploy/compose/pause/build-image.sh

@@ -22,11 +22,11 @@ x-part: &part
 # therefore owns each shared network.
 x-pod: &pod
   <<: *part
-  image: example/pause:0.1.3
+  image: example/pause:0.2.0
 
 x-gate: &gate
   <<: *part
-  image: quorate/scatter-gather:0.1.3
+  image: quorate/scatter-gather:0.2.0
   command: [sidecar]
   environment:
     QUORATE_LISTEN: 0.0.0.0:7073
@@ -38,13 +38,13 @@ x-gate: &gate
 
 x-leaf: &leaf
   <<: *part
-  image: example/search:0.1.3
+  image: example/search:0.2.0
   # The searched documents: the documentation of this host.
   volumes: ["/usr/share/doc:/usr/share/doc:ro"]
 
 services:
   certs:
-    image: quorate/quorate:0.1.3
+    image: quorate/quorate:0.2.0
     command: [cluster, certs, --dir, /var/lib/quorate, --cluster, compose, --nodes, "1", --host, root]
     read_only: true
     cap_drop: [ALL]
@@ -55,7 +55,7 @@ services:
     <<: *pod
   root:
     <<: *part
-    image: quorate/scatter-gather:0.1.3
+    image: quorate/scatter-gather:0.2.0
     command: [serve]
     network_mode: service:pod-root
     environment:
@@ -73,7 +73,7 @@ services:
 
   client:
     <<: *part
-    image: quorate/quorate:0.1.3
+    image: quorate/quorate:0.2.0
     command: [scatter, query, search, '{"q":"license","k":5}']
     network_mode: service:pod-root
     # The response is partial while a leaf is still reading its documents.

@@ -6,7 +6,7 @@
 # It calls its sidecar on localhost and needs neither certificates nor tokens.
 
 x-replica: &replica
-  image: quorate/work-queue:0.1.3
+  image: quorate/work-queue:0.2.0
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -38,7 +38,7 @@ x-after-queue: &after-queue
 
 services:
   certs:
-    image: quorate/quorate:0.1.3
+    image: quorate/quorate:0.2.0
     command: [cluster, certs, --dir, /var/lib/quorate, --cluster, compose, --nodes, "3", --host, queue-1, --host, queue-2, --host, queue-3]
     read_only: true
     cap_drop: [ALL]
@@ -71,7 +71,7 @@ services:
     volumes: ["data-3:/var/lib/quorate", "secrets:/run/quorate/secrets:ro"]
 
   worker:
-    image: example/transcode:0.1.3
+    image: example/transcode:0.2.0
     entrypoint: [/quorate]
     command: [work, transcode, --progress-total, /frames, --work-dir, /work, --, /transcode, item]
     read_only: true
@@ -96,7 +96,7 @@ services:
   # A container gets a new network when it restarts, and those that have joined the old one lose theirs. An idle container
   # therefore owns the network of `film` and its sidecar.
   pod:
-    image: example/pause:0.1.3
+    image: example/pause:0.2.0
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
@@ -104,7 +104,7 @@ services:
 
   # The sidecar of `film`: one server on localhost, whatever happens to the cluster.
   sidecar:
-    image: quorate/work-queue:0.1.3
+    image: quorate/work-queue:0.2.0
     command: [sidecar]
     network_mode: service:pod
     read_only: true
@@ -118,7 +118,7 @@ services:
     volumes: ["secrets:/run/quorate/secrets:ro"]
 
   film:
-    image: example/transcode:0.1.3
+    image: example/transcode:0.2.0
     command: [run, --no-compare, --output, /blobs/film.mp4]
     network_mode: service:pod
     read_only: true

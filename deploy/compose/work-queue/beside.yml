@@ -8,7 +8,7 @@ services:
     scale: 0
 
   application:
-    image: example/capitals:0.1.3
+    image: example/capitals:0.2.0
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
@@ -17,7 +17,7 @@ services:
     restart: unless-stopped
 
   agent:
-    image: quorate/quorate:0.1.3
+    image: quorate/quorate:0.2.0
     command: [work, letters, --slots, "2", --work-dir, /work, --http, "http://application:8080/"]
     read_only: true
     cap_drop: [ALL]

@@ -14,7 +14,7 @@
 # it and fill the volume `secrets`.
 
 x-replica: &replica
-  image: quorate/work-queue:0.1.3
+  image: quorate/work-queue:0.2.0
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -47,7 +47,7 @@ x-after-queue: &after-queue
 
 services:
   certs:
-    image: quorate/quorate:0.1.3
+    image: quorate/quorate:0.2.0
     command: [cluster, certs, --dir, /var/lib/quorate, --cluster, compose, --nodes, "3", --host, queue-1, --host, queue-2, --host, queue-3]
     read_only: true
     cap_drop: [ALL]
@@ -81,7 +81,7 @@ services:
 
   # The image of the application with the quorate binary. `--scale worker=5` starts more.
   worker:
-    image: example/worker:0.1.3
+    image: example/worker:0.2.0
     command: [work, letters, --slots, "2", --work-dir, /work, --, /worker.sh]
     read_only: true
     cap_drop: [ALL]
@@ -100,7 +100,7 @@ services:
     volumes: ["secrets:/run/quorate/secrets:ro"]
 
   producer:
-    image: quorate/quorate:0.1.3
+    image: quorate/quorate:0.2.0
     command: [submit, letters, --batch, --watch, --template, '{"text":"{item}"}',
               alpha, beta, gamma, delta, epsilon, zeta, eta, theta, iota, kappa,
               lambda, mu, nu, xi, omicron, pi, rho, sigma, tau, upsilon]

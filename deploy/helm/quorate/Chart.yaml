@@ -2,8 +2,8 @@ apiVersion: v2
 name: quorate
 description: A work queue, leader election and scatter/gather for containers
 type: application
-version: 0.1.3
-appVersion: 0.1.3
+version: 0.2.0
+appVersion: 0.2.0
 kubeVersion: ">=1.30.0-0"
 home: https://github.com/quorate/quorate
 annotations:

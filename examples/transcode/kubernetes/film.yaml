@@ -18,7 +18,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: film
-      image: example/transcode:0.1.3
+      image: example/transcode:0.2.0
       args: [run, --no-compare, --patience, "300", --output, /blobs/film.mp4]
       workingDir: /blobs
       env:

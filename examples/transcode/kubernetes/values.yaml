@@ -11,7 +11,7 @@ listenAddress: "::"
 workers:
   - name: transcode
     # Built from the Dockerfile of the transcoder.
-    image: example/transcode:0.1.3
+    image: example/transcode:0.2.0
     hasQuorate: true
     command: [/transcode, item]
     args: [--progress-total, /frames]

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use std::time::{Duration, Instant};
 
 /// The example image with a shell and the quorate binary (`deploy/worker/build-image.sh`).
-const IMAGE: &str = "example/worker:0.1.3";
+const IMAGE: &str = "example/worker:0.2.0";
 
 /// Starts three orphans, which end after a moment, and runs until it receives a signal. Then it exits with 7.
 const APPLICATION: &str = r#"

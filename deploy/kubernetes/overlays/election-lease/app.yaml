@@ -47,7 +47,7 @@ spec:
       initContainers:
         # Kubernetes starts this sidecar before the application, and stops it afterwards.
         - name: leader-election
-          image: quorate/leader-election:0.1.3
+          image: quorate/leader-election:0.2.0
           args: [sidecar]
           restartPolicy: Always
           env:
@@ -77,7 +77,7 @@ spec:
               drop: [ALL]
       containers:
         - name: app
-          image: example/app:0.1.3
+          image: example/app:0.2.0
           resources:
             requests: { cpu: 100m, memory: 64Mi }
             limits: { memory: 256Mi }

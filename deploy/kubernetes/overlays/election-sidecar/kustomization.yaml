@@ -7,6 +7,6 @@ resources:
   - deployment.yaml
 images:
   - name: quorate/leader-election
-    newTag: 0.1.3
+    newTag: 0.2.0
   - name: example/app
-    newTag: 0.1.3
+    newTag: 0.2.0

@@ -7,6 +7,6 @@ resources:
   - job.yaml
 images:
   - name: quorate/work-queue
-    newTag: 0.1.3
+    newTag: 0.2.0
   - name: example/producer
-    newTag: 0.1.3
+    newTag: 0.2.0

@@ -10,4 +10,4 @@ resources:
   - ../../base/leader-election
 images:
   - name: quorate/leader-election
-    newTag: 0.1.3
+    newTag: 0.2.0

@@ -8,6 +8,6 @@ resources:
   - ../../../../examples/nginx
 images:
   - name: quorate/quorate
-    newTag: 0.1.3
+    newTag: 0.2.0
   - name: nginx
     newTag: 1.28.0

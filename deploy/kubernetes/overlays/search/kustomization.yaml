@@ -16,9 +16,9 @@ configMapGenerator:
       - fanouts.json
 images:
   - name: quorate/scatter-gather
-    newTag: 0.1.3
+    newTag: 0.2.0
   - name: example/leaf
-    newTag: 0.1.3
+    newTag: 0.2.0
 patches:
   # The gates require a token, and the roots send it.
   - target:

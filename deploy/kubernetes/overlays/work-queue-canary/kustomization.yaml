@@ -7,7 +7,7 @@ resources:
 # The tag of the new version. The pattern matches the image whatever `newName` is in ../work-queue.
 images:
   - name: ".*"
-    newTag: 0.1.3
+    newTag: 0.2.0
 patches:
   - target: { kind: StatefulSet, name: quorate-work-queue }
     patch: |

@@ -8,4 +8,4 @@ resources:
   - job.yaml
 images:
   - name: quorate/quorate
-    newTag: 0.1.3
+    newTag: 0.2.0

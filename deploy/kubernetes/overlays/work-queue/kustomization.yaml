@@ -10,4 +10,4 @@ resources:
   - ../../base/work-queue
 images:
   - name: quorate/work-queue
-    newTag: 0.1.3
+    newTag: 0.2.0

@@ -7,4 +7,4 @@ resources:
   - autoscaler.yaml
 images:
   - name: example/worker
-    newTag: 0.1.3
+    newTag: 0.2.0

@@ -8,4 +8,4 @@ resources:
   - scaled-object.yaml
 images:
   - name: example/worker
-    newTag: 0.1.3
+    newTag: 0.2.0
