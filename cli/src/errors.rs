@@ -6,7 +6,7 @@ use quorate_core::error::{Code, Error, Hint, Kind, Reason};
 pub(crate) use quorate_core::runtime::Exit;
 use quorate_core::{legacy, runtime};
 use quorate_runner::ErrorKind;
-use quorate_work_queue::BlobError;
+use quorate_work_queue::files::BlobError;
 use std::fmt;
 use std::path::Path;
 

@@ -9,10 +9,11 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_core::error::{Error, Hint, Kind};
 use quorate_core::output::Destination;
 use quorate_core::text::{count, on_one_line, printable};
+use quorate_work_queue::Queue;
+use quorate_work_queue::batches::Batch;
 use quorate_work_queue::machine::{
     BatchState, BatchView, Counts, JobId, JobView, QueueEvent, QueueView, Rule, State,
 };
-use quorate_work_queue::{Batch, Queue};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 

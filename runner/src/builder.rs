@@ -13,7 +13,9 @@ use crate::run::{Ending, LocalWorkers, RunRequest, StartedRun, ValidatedRun, Wor
 use crate::runner::Runner;
 use crate::watch::{WatchOptions, watch};
 use quorate_core::error::Reason;
-use quorate_work_queue::{CancellationToken, Error as QueueError, RunId, RunView};
+use quorate_work_queue::Error as QueueError;
+use quorate_work_queue::pipelines::{RunId, RunView};
+use quorate_work_queue::workers::CancellationToken;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;

@@ -1,7 +1,9 @@
 //! The error of the runner.
 
 use quorate_core::error::{Hint, Reason};
-use quorate_work_queue::{BlobError, Code, Error as QueueError, JobId, Kind};
+use quorate_work_queue::errors::{Code, Kind};
+use quorate_work_queue::files::BlobError;
+use quorate_work_queue::{Error as QueueError, JobId};
 use std::fmt;
 use std::path::{Path, PathBuf};
 

@@ -2,7 +2,7 @@
 
 use quorate_core::error::Hint;
 use quorate_core::text::printable;
-use quorate_work_queue::RunView;
+use quorate_work_queue::pipelines::RunView;
 use std::fmt;
 use std::sync::Arc;
 

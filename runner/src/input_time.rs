@@ -1,7 +1,8 @@
 //! The label with the modification time of an input file. The client writes it, and the worker of a stage with `keep_times` reads it.
 
 use crate::error::{Error, Result};
-use quorate_work_queue::{Item, limits};
+use quorate_work_queue::limits;
+use quorate_work_queue::pipelines::Item;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Adds the label to the item of a file.

@@ -46,5 +46,7 @@ pub use inputs::excluded_by;
 pub use local::LocalHost;
 pub use quorate_core::error::{Hint, Reason};
 #[doc(no_inline)]
-pub use quorate_work_queue::{Blobs, JobId, Queue, RunId, RunView};
+pub use quorate_work_queue::files::Blobs;
+pub use quorate_work_queue::pipelines::{RunId, RunView};
+pub use quorate_work_queue::{JobId, Queue};
 pub use runner::Runner;

@@ -13,9 +13,11 @@ use crate::inputs::pattern::PathFilter;
 use crate::inputs::source::File;
 use crate::inputs::{Item as Input, Items};
 use futures::TryStreamExt as _;
-use quorate_work_queue::{
-    Blob, BlobEntry, Blobs, Code, Error as QueueError, Item, Name, NewRun, Queue, Run, RunState,
-};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::{Blob, BlobEntry, Blobs};
+use quorate_work_queue::pipelines::{Item, NewRun, Run, RunState};
+use quorate_work_queue::queues::Name;
+use quorate_work_queue::{Error as QueueError, Queue};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -312,7 +314,7 @@ async fn cancel_if_empty(run: &Run) -> Result<(), QueueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_work_queue::{PipelineSpec, Stage, StageKind};
+    use quorate_work_queue::pipelines::{PipelineSpec, Stage, StageKind};
 
     /// Returns a watcher and its files, each of which has an open run, as after a failed attempt to add the file.
     async fn with_open_runs(dir: &Path, names: &[&str]) -> (Watcher, BTreeMap<String, Version>) {

@@ -5,7 +5,9 @@
 use quorate_harness::built_program;
 use quorate_runner::agent::{self, DisplayMode, JobExecutor};
 use quorate_runner::{ErrorKind, EventKind, Reason, RunBuilder, Runner, Summary};
-use quorate_work_queue::{Blobs, CancellationToken, Queue};
+use quorate_work_queue::Queue;
+use quorate_work_queue::files::Blobs;
+use quorate_work_queue::workers::CancellationToken;
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -3,20 +3,10 @@
 
 use super::layers::imports;
 
-/// Returns the modules and the other names that the root of a crate hides, except those that the queue lists in its modules.
+/// Returns the modules and the other names that the root of a crate hides.
 fn hidden_names(lib: &str) -> Vec<&str> {
-    let topics = include_str!("../../work-queue/src/topics.rs");
-    let listed: Vec<&str> = topics
-        .split("pub use ")
-        .skip(1)
-        .flat_map(declared)
-        .collect();
     let items = lib.split("#[doc(hidden)]\npub ").skip(1);
-    let has_topics = lib.contains("mod topics;");
-    items
-        .flat_map(declared)
-        .filter(|name| !(has_topics && listed.contains(name)))
-        .collect()
+    items.flat_map(declared).collect()
 }
 
 /// Returns the names that the first declaration in the code introduces.

@@ -21,7 +21,6 @@ macro_rules! ensure {
 
 mod blobs;
 #[cfg(unix)]
-#[doc(hidden)]
 mod dir;
 mod file_io;
 mod file_list;
@@ -76,57 +75,13 @@ pub use task::{Shared, Task, Workers};
 pub use topics::{
     batches, cluster, errors, files, jobs, pipelines, queues, schedules, tasks, traces, workers,
 };
+#[doc(no_inline)]
+pub use topics::{
+    pipelines::{Emitter, Pipeline},
+    traces::enable_spans,
+    workers::{JobError, Worker},
+};
 pub use worker::{Context, Dead, Job, Retry, shutdown_signal};
-
-// These paths are released. The documentation lists their names in the modules above, to which new names are added.
-#[doc(hidden)]
-pub use blobs::{BlobEntry, BlobError, Blobs};
-#[doc(hidden)]
-pub use bytes::Bytes;
-#[doc(hidden)]
-pub use machine::types::{
-    Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, BlobSettings,
-    BlobStoreView, BlobUsage, Cause, Causes, ChildView, Concurrency, Counts, Dedupe, DedupeUntil,
-    Dependency, DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobFilter, JobRules,
-    JobView, JoinBy, KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order,
-    Origin, Overlap, PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent,
-    QueueView, Rate, Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView,
-    Schedule, ScheduleView, Settings, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
-    StageResources, StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue,
-    WorkerState, WorkerView,
-};
-#[doc(hidden)]
-pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, StageItem};
-#[doc(hidden)]
-pub use queue::{
-    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobSelection, NotStored,
-    Producer, Receipt, Run,
-};
-#[cfg(feature = "client")]
-#[doc(hidden)]
-pub use quorate_core::client::{BearerToken, Config as ClientConfig};
-#[doc(hidden)]
-pub use quorate_core::error::{Code, Hint, Kind, Reason};
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub use quorate_core::node::{StartError, Store};
-#[cfg(any(feature = "client", feature = "node"))]
-#[doc(hidden)]
-pub use quorate_core::tls::CertFiles;
-#[doc(hidden)]
-pub use quorate_core::trace::{enable_spans, with_traceparent};
-#[doc(hidden)]
-pub use quorate_core::types::{FencingToken, LogTime, Name, NodeId};
-#[cfg(feature = "node")]
-#[doc(hidden)]
-pub use quorate_core::{
-    service::{ChangeRequest, NewMember},
-    types::Principal,
-};
-#[doc(hidden)]
-pub use worker::{
-    CancellationToken, Fail, IntoJobError, JobError, StopReason, Worker, WorkerHandle, WorkerReport,
-};
 
 // Only the programs and tests of Quorate use these items.
 #[cfg(all(feature = "node", feature = "s3"))]

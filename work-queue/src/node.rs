@@ -3,16 +3,16 @@
 mod payload;
 mod search;
 
+use crate::NodeConfig;
 use crate::blobs::OWN;
 use crate::check;
 use crate::machine::{Answer, Command, Query, QueueStateMachine, Renewal, Renewed, Reply, limits};
 use crate::service::{ClusterInfo, QueueService, RequestContext};
-use crate::{NodeConfig, StartError};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::Origin;
-use quorate_core::node::{LogStore, Node, Store};
+use quorate_core::node::{LogStore, Node, StartError, Store};
 use quorate_core::standalone::STORE;
 use quorate_core::types::Name;
 use search::Search;
@@ -289,7 +289,8 @@ mod tests {
         let (service, caller): (&dyn QueueService, _) = (&node, RequestContext::default());
         let put = |cron, paused| {
             let name = Name::new("s").unwrap();
-            let mut schedule = crate::Schedule::new(cron, name.clone(), NewJob::default());
+            let mut schedule =
+                crate::machine::types::Schedule::new(cron, name.clone(), NewJob::default());
             schedule.paused = paused;
             let schedule = Box::new(schedule);
             Command::PutSchedule { name, schedule }

@@ -5,9 +5,11 @@ use quorate_harness::{free_ports, http::Http};
 use quorate_work_queue::cluster::{
     ApiConfig, BearerToken, ChangeRequest, ClientConfig, ClusterService, NewMember, Principal,
 };
-use quorate_work_queue::{
-    Code, Context, Job, JobError, NodeConfig, Queue, Schedule, Settings, State, Worker,
-};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::State;
+use quorate_work_queue::queues::Settings;
+use quorate_work_queue::schedules::Schedule;
+use quorate_work_queue::{Context, Job, JobError, NodeConfig, Queue, Worker};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;

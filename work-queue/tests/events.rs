@@ -6,10 +6,11 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use quorate_work_queue::api::Api;
-use quorate_work_queue::{
-    CancellationToken, Context, EventKind, Job, JobError, NewJob, Overlap, Queue, QueueEvent,
-    Schedule, State, Worker,
-};
+use quorate_work_queue::jobs::{NewJob, State};
+use quorate_work_queue::queues::{EventKind, QueueEvent};
+use quorate_work_queue::schedules::{Overlap, Schedule};
+use quorate_work_queue::workers::CancellationToken;
+use quorate_work_queue::{Context, Job, JobError, Queue, Worker};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Proves which heartbeats a follower sends to the leader again after their connection has broken.
 
+use quorate_work_queue::errors::Code;
 use quorate_work_queue::machine::{LeaseId, Progress, Renewal, SessionId};
 use quorate_work_queue::service::RequestContext;
-use quorate_work_queue::{Code, NodeConfig, Queue};
+use quorate_work_queue::{NodeConfig, Queue};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,12 +3,12 @@
 
 use futures::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use quorate_work_queue::AttemptOutcome::{Completed, Failed, Lost, Released};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::AttemptOutcome::{Completed, Failed, Lost, Released};
+use quorate_work_queue::jobs::{AttemptOutcome, NewJob, State};
 use quorate_work_queue::testing::{TestContext, TestQueue};
-use quorate_work_queue::{
-    AttemptOutcome, Code, Context, Dead, IntoJobError, Job, JobError, JobId, NewJob, NodeConfig,
-    Queue, Retry, State, StopReason, Worker,
-};
+use quorate_work_queue::workers::{IntoJobError, StopReason};
+use quorate_work_queue::{Context, Dead, Job, JobError, JobId, NodeConfig, Queue, Retry, Worker};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -341,7 +341,7 @@ async fn each_outcome_is_logged_and_counted_with_its_queue() {
 #[tokio::test(start_paused = true)]
 async fn a_job_that_stalls_and_then_stops_uses_up_its_attempts() {
     let queue = Queue::in_memory().await.unwrap();
-    let mut settings = quorate_work_queue::Settings::default();
+    let mut settings = quorate_work_queue::queues::Settings::default();
     (settings.stall_ms, settings.max_attempts) = (1_000, 2);
     queue.configure("hung", settings).await.unwrap();
     let job = queue.enqueue("hung", &()).await.unwrap();

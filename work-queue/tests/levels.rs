@@ -5,11 +5,15 @@ use crate::library::double;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use quorate_work_queue::api::Api;
+use quorate_work_queue::cluster::Principal;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::{Bytes, NewJob};
 use quorate_work_queue::limits::{INLINE_BYTES_MAX, PAYLOAD_BYTES_MAX};
-use quorate_work_queue::{
-    Bytes, CancellationToken, Code, Context, Error, Item, Job, JobError, Name, NewJob, NewRun,
-    NodeConfig, PipelineSpec, Principal, Queue, Schedule, Settings, Worker,
-};
+use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec};
+use quorate_work_queue::queues::{Name, Settings};
+use quorate_work_queue::schedules::Schedule;
+use quorate_work_queue::workers::CancellationToken;
+use quorate_work_queue::{Context, Error, Job, JobError, NodeConfig, Queue, Worker};
 use serde_json::json;
 use std::time::Duration;
 

@@ -2,10 +2,12 @@
 
 use futures::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use quorate_work_queue::{
-    Blobs, CancellationToken, Code, Context, Dead, Job, JobFailed, JobId, Kind, Queue, Settings,
-    Worker, WorkerHandle, api::Api,
-};
+use quorate_work_queue::errors::{Code, Kind};
+use quorate_work_queue::files::Blobs;
+use quorate_work_queue::jobs::JobFailed;
+use quorate_work_queue::queues::Settings;
+use quorate_work_queue::workers::{CancellationToken, WorkerHandle};
+use quorate_work_queue::{Context, Dead, Job, JobId, Queue, Worker, api::Api};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -132,7 +134,7 @@ async fn all_size_limits_have_the_same_error() {
         assert_eq!(producer.send(&large).await.unwrap_err(), error);
         let mut errors = vec![error];
         for (count, bytes) in [(1, 5 << 20), (20, 60_000), (100, 60_000)] {
-            let mut job = quorate_work_queue::NewJob::default();
+            let mut job = quorate_work_queue::jobs::NewJob::default();
             job.payload = vec![0; bytes].into();
             errors.push(queue.add("q", vec![job; count]).await.unwrap_err());
         }
@@ -282,7 +284,9 @@ fn a_job_id_has_the_same_text_as_in_rest() {
 
 #[tokio::test]
 async fn a_typed_pipeline_passes_on_payloads_files_and_labels() {
-    use quorate_work_queue::{Emitter, Fail, JobError, Pipeline, StageItem, StageKind};
+    use quorate_work_queue::pipelines::{StageItem, StageKind};
+    use quorate_work_queue::workers::Fail;
+    use quorate_work_queue::{Emitter, JobError, Pipeline};
     both(async |queue| {
         let dir = tempfile::tempdir().unwrap();
         let queue =
@@ -350,7 +354,8 @@ async fn a_typed_pipeline_passes_on_payloads_files_and_labels() {
 
 #[tokio::test]
 async fn a_pipeline_reports_mistakes_dead_jobs_and_attempts_that_emit_less() {
-    use quorate_work_queue::{Emitter, Fail, JobError, Pipeline};
+    use quorate_work_queue::workers::Fail;
+    use quorate_work_queue::{Emitter, JobError, Pipeline};
     let copier = || Pipeline::builder::<u32>("p").copy("a");
     let first = copier();
     first.copy("b");
@@ -395,7 +400,8 @@ async fn a_pipeline_reports_mistakes_dead_jobs_and_attempts_that_emit_less() {
 /// Proves that many files pass from the input of a run, from an emitted item and from a result to the next stage.
 #[tokio::test]
 async fn many_files_pass_through_the_stages_of_a_typed_pipeline() {
-    use quorate_work_queue::{Emitter, JobError, Pipeline, StageItem};
+    use quorate_work_queue::pipelines::StageItem;
+    use quorate_work_queue::{Emitter, JobError, Pipeline};
     let dir = tempfile::tempdir().unwrap();
     let blobs = Blobs::open(&format!("file://{}/blobs", dir.path().display())).unwrap();
     let queue = Queue::in_memory().await.unwrap().blobs(blobs.clone());

@@ -2,10 +2,12 @@
 
 use crate::library::both;
 use futures::TryStreamExt as _;
-use quorate_work_queue::{
-    BlobSettings, Blobs, Code, Context, Dead, Emitter, Error, Item, Job, NewRun, Pipeline,
-    PipelineSpec, Queue, Run, RunState, Settings, Worker, WorkerHandle,
-};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::{BlobSettings, Blobs};
+use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec, Run, RunState};
+use quorate_work_queue::queues::Settings;
+use quorate_work_queue::workers::WorkerHandle;
+use quorate_work_queue::{Context, Dead, Emitter, Error, Job, Pipeline, Queue, Worker};
 use std::time::Duration;
 
 const WORDS: &str = r#"

@@ -3,9 +3,11 @@
 use crate::library::both;
 use async_trait::async_trait;
 use quorate_queue_contract::fake::FakeQueue;
+use quorate_work_queue::errors::{Code, Kind};
 use quorate_work_queue::machine::{Answer, Command, Query, Renewal, Renewed, Reply};
+use quorate_work_queue::queues::Name;
 use quorate_work_queue::service::{ClusterInfo, QueueService, RequestContext, Retrying};
-use quorate_work_queue::{Code, Error, Kind, Name, Queue};
+use quorate_work_queue::{Error, Queue};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

@@ -2,9 +2,10 @@
 
 use crate::container::http::Http;
 use crate::events::serve;
-use quorate_work_queue::{
-    CancellationToken, Context, Job, JobError, Resources, Settings, State, Worker,
-};
+use quorate_work_queue::jobs::State;
+use quorate_work_queue::queues::Settings;
+use quorate_work_queue::workers::{CancellationToken, Resources};
+use quorate_work_queue::{Context, Job, JobError, Worker};
 use serde_json::json;
 use std::time::Duration;
 

@@ -5,7 +5,8 @@
 use quorate_core::error::Error;
 use quorate_queue_contract::fake::FakeQueue;
 use quorate_work_queue::machine::{Completion, Failure, LeaseId, Settlement};
-use quorate_work_queue::{Context, Dead, Job, JobError, Retry, StopReason, Worker, WorkerReport};
+use quorate_work_queue::workers::{StopReason, WorkerReport};
+use quorate_work_queue::{Context, Dead, Job, JobError, Retry, Worker};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -7,10 +7,11 @@ use crate::Latency;
 use async_trait::async_trait;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::lock;
+use quorate_work_queue::jobs::Producer;
 use quorate_work_queue::machine::{
     Completion, Lease, LeaseId, NewJob, Resources, Settlement, Sharing,
 };
-use quorate_work_queue::{Context, Handler, Producer, Queue, Worker};
+use quorate_work_queue::{Context, Handler, Queue, Worker};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

@@ -6,7 +6,10 @@ use super::phases::Until;
 use super::{JOBS_MAX, QUEUE, WorkQueue, connect, settings};
 use crate::output::{columns, note, row};
 use anyhow::Result;
-use quorate_work_queue::{Fairness, Resources, Sharing, limits};
+use quorate_work_queue::jobs::Sharing;
+use quorate_work_queue::limits;
+use quorate_work_queue::queues::Fairness;
+use quorate_work_queue::workers::Resources;
 use serde::Serialize;
 use std::sync::Arc;
 

@@ -9,8 +9,9 @@ use crate::view::Page;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_runner::inputs::job_of;
+use quorate_work_queue::Queue;
+use quorate_work_queue::batches::Batch as Handle;
 use quorate_work_queue::machine::{BatchId, OnDead, limits};
-use quorate_work_queue::{Batch as Handle, Queue};
 
 /// Manage batches: groups of jobs that are tracked together
 #[derive(Debug, Args)]

@@ -10,7 +10,9 @@ use crate::view::{AffectedJobs, by_state};
 use clap::Args;
 use quorate_core::error::Hint;
 use quorate_core::text::count;
-use quorate_work_queue::{JobId, JobSelection, Kind, Queue, State};
+use quorate_work_queue::errors::Kind;
+use quorate_work_queue::jobs::{JobSelection, State};
+use quorate_work_queue::{JobId, Queue};
 
 #[derive(Debug, Args)]
 pub(super) struct Confirmed {

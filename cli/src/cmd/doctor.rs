@@ -22,7 +22,7 @@ use quorate_core::service::ClusterService as _;
 use quorate_leader_election::server::store_of;
 use quorate_leader_election::service::ElectionService as _;
 use quorate_leader_election::store::StoreService;
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::net::TcpStream;

@@ -6,7 +6,10 @@ use crate::parse;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_core::error::Hint;
-use quorate_work_queue::{Code, Error, JobFilter, Name, Queue, State};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::{JobFilter, State};
+use quorate_work_queue::queues::Name;
+use quorate_work_queue::{Error, Queue};
 use std::sync::Arc;
 
 /// The number of hexadecimal digits in the ID of a cause.

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_core::error::Hint;
 use quorate_runner::agent::visible_lines;
-use quorate_work_queue::{Attempt, AttemptOutcome, Blob, JobId, JobView, limits};
+use quorate_work_queue::files::Blob;
+use quorate_work_queue::jobs::{Attempt, AttemptOutcome, JobView};
+use quorate_work_queue::{JobId, limits};
 use std::io::IsTerminal as _;
 
 /// The limit on the size of a log. The agent stores at most 1 MiB, but other workers can store more.

@@ -11,8 +11,9 @@ use quorate_core::runtime::Settings;
 use quorate_core::signals::EndSignals;
 use quorate_core::text::{count, on_one_line};
 use quorate_core::types::Name;
+use quorate_work_queue::files::Blobs;
+use quorate_work_queue::limits;
 use quorate_work_queue::moving::{Cluster, LATE, Move, Plan, Step, Totals, dead_jobs_advice};
-use quorate_work_queue::{Blobs, limits};
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 

@@ -1,6 +1,9 @@
 //! Finds the queues from which dead letters have come, and to which they cannot return.
 
-use quorate_work_queue::{Code, Error, JobFilter, Name, Queue, State};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::{JobFilter, State};
+use quorate_work_queue::queues::Name;
+use quorate_work_queue::{Error, Queue};
 use std::collections::BTreeSet;
 
 /// The number of jobs in each state whose origins are read. Each comes with its payload.

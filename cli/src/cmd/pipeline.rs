@@ -20,7 +20,9 @@ use quorate_runner::agent::{self, Images, JobExecutor, OwnImage};
 use quorate_runner::choice;
 use quorate_runner::definition::{self, Definition};
 use quorate_runner::run::stale;
-use quorate_work_queue::{Error, Name, Run, RunId, Stage};
+use quorate_work_queue::Error;
+use quorate_work_queue::pipelines::{Run, RunId, Stage};
+use quorate_work_queue::queues::Name;
 use std::path::{Path, PathBuf};
 
 /// Run a pipeline over files, on this host or on a cluster

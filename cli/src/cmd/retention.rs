@@ -9,7 +9,7 @@ use crate::parse;
 use crate::view::duration;
 use clap::Args;
 use quorate_core::text::count;
-use quorate_work_queue::Redrive;
+use quorate_work_queue::jobs::Redrive;
 use quorate_work_queue::machine::limits::DEAD_RETENTION_MS;
 use quorate_work_queue::machine::{QueueView, Retention, Settings};
 

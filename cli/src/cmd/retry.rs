@@ -11,7 +11,10 @@ use crate::parse;
 use crate::view::AffectedJobs;
 use clap::Args;
 use quorate_core::text::count;
-use quorate_work_queue::{Code, Error, JobFilter, Name, Queue, QueueView, Redrive, State, limits};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::{JobFilter, Redrive, State};
+use quorate_work_queue::queues::{Name, QueueView};
+use quorate_work_queue::{Error, Queue, limits};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Args)]

@@ -10,7 +10,8 @@ use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::types::Name;
 use quorate_runner::inputs::job_of;
-use quorate_work_queue::{JobRules, Missed, NewJob, Overlap, Schedule};
+use quorate_work_queue::jobs::{JobRules, NewJob};
+use quorate_work_queue::schedules::{Missed, Overlap, Schedule};
 use std::sync::Arc;
 
 /// Add jobs at fixed times, like cron

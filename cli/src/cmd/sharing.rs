@@ -4,7 +4,8 @@ use crate::errors::Outcome;
 use crate::parse::{self, OrOff, or_off};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use quorate_work_queue::{Fairness, NewJob, Settings, Sharing};
+use quorate_work_queue::jobs::{NewJob, Sharing};
+use quorate_work_queue::queues::{Fairness, Settings};
 use std::str::FromStr;
 use std::sync::Arc;
 

@@ -21,11 +21,13 @@ use quorate_runner::inputs::chunks::{ChunkLimits, Chunks};
 use quorate_runner::inputs::template::Text;
 use quorate_runner::inputs::upload::upload_files;
 use quorate_runner::inputs::{Jobs, Source, Template};
-use quorate_work_queue::Blobs;
+use quorate_work_queue::batches::Batch;
+use quorate_work_queue::files::Blobs;
+use quorate_work_queue::jobs::Enqueued;
 use quorate_work_queue::machine::{
     Dedupe, DedupeUntil, Dependency, DependencyId, JobRules, NewJob, OnDeadDependency,
 };
-use quorate_work_queue::{Batch, Enqueued, Queue, requests};
+use quorate_work_queue::{Queue, requests};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;

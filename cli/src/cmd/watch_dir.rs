@@ -16,7 +16,9 @@ use quorate_runner::definition::Definition;
 use quorate_runner::inputs::pattern::PathFilter;
 use quorate_runner::inputs::upload::require_store;
 use quorate_runner::watch_dir::Watcher;
-use quorate_work_queue::{Blobs, Kind, Queue};
+use quorate_work_queue::Queue;
+use quorate_work_queue::errors::Kind;
+use quorate_work_queue::files::Blobs;
 use std::time::Duration;
 
 /// Run a pipeline for each new file in a directory or bucket

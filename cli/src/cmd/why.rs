@@ -12,7 +12,11 @@ use quorate_core::client::Cluster;
 use quorate_core::error::Hint;
 use quorate_core::runtime::cluster::usage_hints;
 use quorate_runner::definition::Definition;
-use quorate_work_queue::{BatchId, Code, JobId, Queue, Rule, RunId, RunView, State};
+use quorate_work_queue::batches::BatchId;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::{Rule, State};
+use quorate_work_queue::pipelines::{RunId, RunView};
+use quorate_work_queue::{JobId, Queue};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

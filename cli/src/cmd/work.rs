@@ -16,8 +16,9 @@ use quorate_core::types::Name;
 use quorate_runner::agent::{
     self, DisplayMode, Images, JobExecutor, Secrets, StartError, StdoutUse, User, supervisor,
 };
+use quorate_work_queue::Queue;
 use quorate_work_queue::server::VERSION;
-use quorate_work_queue::{CancellationToken, Queue, WorkerReport};
+use quorate_work_queue::workers::{CancellationToken, WorkerReport};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -2,7 +2,8 @@
 
 use super::{Finding, Report};
 use quorate_core::text::count;
-use quorate_work_queue::{QueueView, Rule};
+use quorate_work_queue::jobs::Rule;
+use quorate_work_queue::queues::QueueView;
 
 /// The kind of the hint about a lack of memory for jobs.
 pub(crate) const MEMORY_HINT: &str = "state_memory";

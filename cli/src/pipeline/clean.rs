@@ -6,7 +6,9 @@ use crate::output::Output;
 use crate::view::Cleaned;
 use clap::Args;
 use quorate_runner::definition::Definition;
-use quorate_work_queue::{BlobUsage, Code, Error};
+use quorate_work_queue::Error;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::BlobUsage;
 
 #[derive(Debug, Args)]
 #[group(skip)]

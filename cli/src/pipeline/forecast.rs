@@ -6,7 +6,7 @@ use crate::table::Table;
 use quorate_core::text::on_one_line;
 use quorate_runner::agent::StageForecast;
 use quorate_runner::results::Removals;
-use quorate_work_queue::Name;
+use quorate_work_queue::queues::Name;
 use serde::Serialize;
 use std::path::PathBuf;
 

@@ -235,8 +235,8 @@ mod tests {
     #[test]
     fn several_stages_receive_the_input_and_show_their_options() {
         let yaml = "{edition: 2, stages: [{name: a, publish: true, params: {p: '<'}, shell: cat}, {name: b}, {name: c, from: [a, b]}]}";
-        let mut spec = quorate_work_queue::PipelineSpec::from_yaml(yaml).unwrap();
-        spec.check(&quorate_work_queue::Name::new("p").unwrap())
+        let mut spec = quorate_work_queue::pipelines::PipelineSpec::from_yaml(yaml).unwrap();
+        spec.check(&quorate_work_queue::queues::Name::new("p").unwrap())
             .unwrap();
         let nodes = crate::view::nodes(&spec);
         let expected = ["○    (input)", "├─╮", "● │  a", "│ ●  b", "├─╯", "●    c"];

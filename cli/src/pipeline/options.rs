@@ -11,7 +11,7 @@ use quorate_runner::inputs::Items;
 use quorate_runner::local::SLOTS_MAX;
 use quorate_runner::results::{Destination, Prune};
 use quorate_runner::run::WorkerOptions;
-use quorate_work_queue::Name;
+use quorate_work_queue::queues::Name;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use clap::Args;
 use futures::TryStreamExt as _;
 use quorate_runner::definition::Definition;
 use quorate_runner::results::WrittenFile;
-use quorate_work_queue::{ItemView, Run, RunState};
+use quorate_work_queue::pipelines::{ItemView, Run, RunState};
 use serde_json::json;
 
 // `group(skip)` avoids a clash with the argument group `Results` that clap derives for the subcommand.

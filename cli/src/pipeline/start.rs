@@ -14,7 +14,8 @@ use quorate_runner::definition::Definition;
 use quorate_runner::inputs::{self, Source};
 use quorate_runner::results::Prune;
 use quorate_runner::run::{Ending, LocalWorkers, RunRequest, StartedRun, ValidatedRun};
-use quorate_work_queue::{CancellationToken, PipelineSpec};
+use quorate_work_queue::pipelines::PipelineSpec;
+use quorate_work_queue::workers::CancellationToken;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -17,10 +17,10 @@ use quorate_core::legacy::{Lack, lack_in};
 use quorate_core::text::on_one_line;
 use quorate_runner::choice::is_stuck;
 use quorate_runner::failures::{check_no_dead_jobs, skip_dead_jobs};
-use quorate_work_queue::{
-    AttemptOutcome, JobFilter, Name, Queue, Run, RunId, RunState, RunView, StageInfo, StageView,
-    State,
-};
+use quorate_work_queue::Queue;
+use quorate_work_queue::jobs::{AttemptOutcome, JobFilter, State};
+use quorate_work_queue::pipelines::{Run, RunId, RunState, RunView, StageInfo, StageView};
+use quorate_work_queue::queues::Name;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::time::{Duration, Instant};

@@ -6,7 +6,7 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::LogFormat;
 use quorate_core::runtime::{Settings, Shutdown, telemetry};
 use quorate_core::supervisor;
-use quorate_work_queue::CancellationToken;
+use quorate_work_queue::workers::CancellationToken;
 
 /// Runs a command that has the workers of a local run.
 pub(crate) fn block_on(command: impl Future<Output = Outcome>) -> Outcome {

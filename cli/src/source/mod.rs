@@ -9,7 +9,10 @@ mod application;
 pub(crate) use application::{Application, BaseUrl};
 
 use crate::runtime::Readiness;
-use quorate_work_queue::{Code, Dedupe, Name, Queue};
+use quorate_work_queue::Queue;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::Dedupe;
+use quorate_work_queue::queues::Name;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};

@@ -6,7 +6,7 @@ use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::error::Hint;
 use quorate_core::text::count;
-use quorate_work_queue::{BlobStoreView, BlobUsage};
+use quorate_work_queue::files::{BlobStoreView, BlobUsage};
 use serde::Serialize;
 
 /// The effect of a reached quota, for `quorate doctor` and `quorate why`.

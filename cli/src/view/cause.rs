@@ -7,7 +7,8 @@ use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::count;
 use quorate_work_queue::api::rest as api;
-use quorate_work_queue::{Cause, Causes, QueueView};
+use quorate_work_queue::jobs::{Cause, Causes};
+use quorate_work_queue::queues::QueueView;
 use serde::Serialize;
 
 /// The causes with the most jobs.

@@ -5,7 +5,8 @@ use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::count;
-use quorate_work_queue::{BlobUsage, Name};
+use quorate_work_queue::files::BlobUsage;
+use quorate_work_queue::queues::Name;
 use serde::Serialize;
 
 #[derive(Serialize)]

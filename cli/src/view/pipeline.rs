@@ -9,10 +9,11 @@ use crate::table::Table;
 use quorate_core::text::count;
 use quorate_runner::inputs::input_of;
 use quorate_work_queue::graph::notes;
-use quorate_work_queue::{
-    ItemView, JobId, JobView, PipelineSpec, PipelineView, Queue, RunView, Stage, StageKind,
-    StageState, StageView,
+use quorate_work_queue::jobs::JobView;
+use quorate_work_queue::pipelines::{
+    ItemView, PipelineSpec, PipelineView, RunView, Stage, StageKind, StageState, StageView,
 };
+use quorate_work_queue::{JobId, Queue};
 use serde::Serialize;
 
 /// Width of a progress bar in characters.

@@ -10,10 +10,12 @@ use quorate_core::error::Hint;
 use quorate_core::text::count;
 use quorate_runner::inputs::input_of;
 use quorate_work_queue::api::rest as api;
-use quorate_work_queue::{
-    BatchState, BatchView, BlobStoreView, JobView, Name, QueueView, Rule, RunState, RunView,
-    ScheduleView, Waiting,
-};
+use quorate_work_queue::batches::{BatchState, BatchView};
+use quorate_work_queue::files::BlobStoreView;
+use quorate_work_queue::jobs::{JobView, Rule, Waiting};
+use quorate_work_queue::pipelines::{RunState, RunView};
+use quorate_work_queue::queues::{Name, QueueView};
+use quorate_work_queue::schedules::ScheduleView;
 use serde::{Serialize, Serializer};
 use std::fmt::Display;
 

@@ -5,7 +5,8 @@ use super::text::{duration, excerpt, or_dash, or_off, word};
 use crate::advice::Adviser;
 use crate::output::Render;
 use crate::table::Table;
-use quorate_work_queue::{LogTime, ScheduleView};
+use quorate_work_queue::queues::LogTime;
+use quorate_work_queue::schedules::ScheduleView;
 
 fn tick(at: LogTime) -> String {
     humantime::format_rfc3339_seconds(at.to_system_time()).to_string()

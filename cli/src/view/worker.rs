@@ -5,7 +5,7 @@ use super::text::{age, instant, joined, or_dash, word};
 use crate::advice::Adviser;
 use crate::output::Render;
 use crate::table::Table;
-use quorate_work_queue::{Resources, WorkerQueue, WorkerState, WorkerView};
+use quorate_work_queue::workers::{Resources, WorkerQueue, WorkerState, WorkerView};
 
 /// Returns the text of resources, if there are any.
 pub(super) fn resources(resources: &Resources) -> Option<String> {

@@ -14,9 +14,6 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{sleep, timeout};
 use tracing::{Instrument as _, Span};
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::background";
-
 /// The default time after which an application whose runtime does not respond loses its leases.
 pub const BLOCKED_MAX: Duration = Duration::from_secs(5 * 60);
 
@@ -95,7 +92,6 @@ async fn monitor(runtime: Handle, limit: Duration, is_hung: Weak<AtomicBool>) {
                 if blocked >= BLOCKED_LOGGED {
                     let seconds = blocked.as_secs_f64();
                     tracing::warn!(
-                        target: LOG_TARGET,
                         "the runtime was blocked for {seconds:.0} s; use spawn_blocking"
                     );
                 }
@@ -111,13 +107,11 @@ async fn monitor(runtime: Handle, limit: Duration, is_hung: Weak<AtomicBool>) {
                 if (BLOCKED_LOGGED..BLOCKED_LOGGED + PROBE_INTERVAL).contains(&blocked) {
                     let seconds = blocked.as_secs();
                     tracing::warn!(
-                        target: LOG_TARGET,
                         "the runtime has been blocked for {seconds} s; use spawn_blocking"
                     );
                 }
                 if blocked >= limit && !is_hung.swap(true, Ordering::Relaxed) {
                     tracing::error!(
-                        target: LOG_TARGET,
                         "the runtime has been blocked for {limit:?}, so its leases are no longer renewed; use \
                          spawn_blocking, or raise blocked_max"
                     );

@@ -13,9 +13,6 @@ use std::sync::{Arc, Mutex, RwLock, TryLockError};
 use std::time::{Duration, Instant};
 use tracing::subscriber::NoSubscriber;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::files";
-
 /// The minimum time between two checks for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -65,7 +62,7 @@ pub(crate) fn warn_if_public(path: &Path) {
     if is_quorate_program() && !has_log {
         Destination::Stderr.line(format_args!("warning: {file}: {WARNING}"));
     } else {
-        tracing::warn!(target: LOG_TARGET, %file, "{WARNING}");
+        tracing::warn!(%file, "{WARNING}");
     }
 }
 
@@ -162,11 +159,11 @@ impl<T> Reloaded<T> {
             Ok(value) => {
                 *ignore_poison(self.value.write()) = Arc::new(value);
                 if has_changed {
-                    tracing::info!(target: LOG_TARGET, files = ?self.paths, "reloaded changed files");
+                    tracing::info!(files = ?self.paths, "reloaded changed files");
                 }
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot reload changed files; the previous content stays in use");
+                tracing::warn!(%error, "cannot reload changed files; the previous content stays in use");
             }
         }
     }

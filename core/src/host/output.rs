@@ -10,9 +10,6 @@ use std::sync::{Condvar, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{mem, process, thread};
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::output";
-
 /// The size of the text that can wait for the reader. Further text is dropped.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 /// A reader that accepts nothing for this time counts as stopped.
@@ -174,7 +171,6 @@ impl Queue {
             drop(state);
             if dropped > 0 {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     dropped,
                     "log lines were dropped, because their reader had stopped"
                 );

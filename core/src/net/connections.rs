@@ -33,9 +33,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::connections";
-
 /// The limit on the time from accepting a connection to its authorization, which includes the TLS handshake.
 const AUTHORIZATION_MAX: Duration = Duration::from_secs(5);
 
@@ -90,7 +87,7 @@ fn bind_all(ipv6: std::io::Result<TcpSocket>, port: u16) -> std::io::Result<TcpL
         // Kernels and sandboxes refuse IPv6 with various errors. If the port is in use, some clients would reach another process.
         Err(error) if error.kind() != std::io::ErrorKind::AddrInUse => {
             let listener = bind(TcpSocket::new_v4()?, (Ipv4Addr::UNSPECIFIED, port).into())?;
-            tracing::info!(target: LOG_TARGET, port, %error, "IPv6 is not available; listening only on IPv4");
+            tracing::info!(port, %error, "IPv6 is not available; listening only on IPv4");
             Ok(listener)
         }
         both => both,
@@ -190,7 +187,7 @@ impl Connections {
             match self.next_in_queue(listener).await {
                 Ok(accepted) => break accepted,
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, listener = self.name, %error, "cannot accept a connection");
+                    tracing::warn!(listener = self.name, %error, "cannot accept a connection");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -303,7 +300,7 @@ impl Connections {
     fn close(&self, open: &mut Vec<Arc<Connection>>, at: usize, limit: &'static str) {
         let connection = open.swap_remove(at);
         connection.closed.cancel();
-        tracing::debug!(target: LOG_TARGET, listener = self.name, from = %connection.source, limit, "closed a connection in favor of others");
+        tracing::debug!(listener = self.name, from = %connection.source, limit, "closed a connection in favor of others");
         metrics::counter!("quorate_http_connections_closed_total", "listener" => self.name, "limit" => limit)
             .increment(1);
     }
@@ -511,7 +508,7 @@ impl Connection {
             }
         };
         if let Err(error) = ended {
-            tracing::debug!(target: LOG_TARGET, %error, listener = self.listener.name, "connection ended");
+            tracing::debug!(%error, listener = self.listener.name, "connection ended");
         }
     }
 }

@@ -19,9 +19,6 @@ use crate::{clock, lock, random};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::node::start";
-
 /// The open data directory of a node whose replica does not run yet.
 pub(super) struct OpenedDataDir {
     pub(super) values: ValueFiles<AnyDisk>,
@@ -117,7 +114,7 @@ async fn enter_cluster<M: StateMachine>(
         Ok(opened)
     })
     .await?;
-    tracing::info!(target: LOG_TARGET, %cluster, node = membership.me.raft_id.0, "this node is a member of the cluster");
+    tracing::info!(%cluster, node = membership.me.raft_id.0, "this node is a member of the cluster");
     shared.peers.membership().send_replace(membership);
     Ok(opened)
 }
@@ -192,7 +189,7 @@ fn adopt_members<M: StateMachine>(
         .filter(is_unknown)
         .filter(|peer| **peer != config.node)
     {
-        tracing::warn!(target: LOG_TARGET, %peer, "{PEERS} names a node that is not a member; `quorate cluster add` admits it{NEEDS_API}");
+        tracing::warn!(%peer, "{PEERS} names a node that is not a member; `quorate cluster add` admits it{NEEDS_API}");
     }
     shared
         .peers

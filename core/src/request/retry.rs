@@ -5,9 +5,6 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::retry";
-
 /// The longest timeout of a call. Longer ones are shortened, because `Instant + Duration` and the header
 /// `grpc-timeout` panic when they overflow.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -46,7 +43,7 @@ impl Backoff {
         let mut text = error.to_string();
         text.retain(|letter| !letter.is_ascii_digit());
         if self.logged.len() < LOGGED_MAX && !self.logged.contains(&text) {
-            tracing::warn!(target: LOG_TARGET, %error, "{what}; retrying");
+            tracing::warn!(%error, "{what}; retrying");
             self.logged.push(text);
         }
         self.next(error.retry_after_ms)
@@ -55,7 +52,7 @@ impl Backoff {
     /// Resets the delay after a successful call, and logs this if failures were logged.
     pub fn succeeded(&mut self, what: &str) {
         if !self.logged.is_empty() {
-            tracing::info!(target: LOG_TARGET, "{what}");
+            tracing::info!("{what}");
         }
         self.reset();
     }

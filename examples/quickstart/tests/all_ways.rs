@@ -2,8 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use quorate_leader_election::Election;
+use quorate_work_queue::Queue;
 use quorate_work_queue::api::Api;
-use quorate_work_queue::{CancellationToken, Queue};
+use quorate_work_queue::workers::CancellationToken;
 
 async fn all(queue: &Queue) {
     assert_eq!(

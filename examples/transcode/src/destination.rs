@@ -5,7 +5,7 @@ use crate::film::settings::{Package, Settings};
 use crate::job::watch::TRANSFERS_MAX;
 use anyhow::{Context as _, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;

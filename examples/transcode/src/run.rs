@@ -14,7 +14,8 @@ use crate::say::Teller;
 use anyhow::Context as _;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{self, Pattern};
-use quorate_work_queue::{Blobs, Queue};
+use quorate_work_queue::Queue;
+use quorate_work_queue::files::Blobs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

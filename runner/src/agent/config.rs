@@ -2,9 +2,9 @@
 
 use super::{DisplayMode, Helper, OutputObserver, Secrets, User};
 use crate::hashes::LocalFiles;
+use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::StandIns;
 use quorate_work_queue::service::ClusterInfo;
-use quorate_work_queue::{BlobError, Blobs};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub struct Config {
     /// Maximum number of concurrent jobs.
     pub slots: usize,
     /// The resources of the worker.
-    pub provides: quorate_work_queue::Resources,
+    pub provides: quorate_work_queue::workers::Resources,
     /// Duration of leases, instead of the queue's setting.
     pub lease: Option<Duration>,
     /// Parent of the directories of all attempts. It must belong to this user, and no other user may write to it. It is
@@ -103,7 +103,7 @@ impl Config {
             task,
             endpoint: EndpointOptions::default(),
             slots: 1,
-            provides: quorate_work_queue::Resources::new(),
+            provides: quorate_work_queue::workers::Resources::new(),
             lease: None,
             work_dir: super::workdir::default_path(
                 &std::env::temp_dir(),

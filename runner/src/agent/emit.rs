@@ -16,9 +16,10 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::Code;
 use quorate_core::system::Watch;
+use quorate_work_queue::Context;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::internal::{Dir, blocking};
 use quorate_work_queue::machine::{Failure, Item, limits};
-use quorate_work_queue::{Blobs, Context};
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Seek as _};
 use std::time::Duration;
@@ -319,7 +320,7 @@ async fn store(
         }
     } else {
         let (file, _) = files::open(dir, ITEMS, &name).await?;
-        let blobs = blobs.ok_or(quorate_work_queue::BlobError::NoStore)?;
+        let blobs = blobs.ok_or(quorate_work_queue::files::BlobError::NoStore)?;
         item.inputs.push(blobs.store_file(file, &prefix).await?);
     }
     Ok(item)

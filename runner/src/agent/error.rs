@@ -1,7 +1,7 @@
 //! The reasons why an agent cannot start.
 
 use quorate_core::error::Error;
-use quorate_work_queue::BlobError;
+use quorate_work_queue::files::BlobError;
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;

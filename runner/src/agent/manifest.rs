@@ -9,12 +9,13 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use quorate_core::error::{Code, Error};
+use quorate_work_queue::Queue;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::internal::{is_value_or_command_result, load_failure};
 use quorate_work_queue::machine::{
     Answer, BatchId, Blob, Failure, Item, JobId, Lease, Query, State,
 };
 use quorate_work_queue::service::with_timeout;
-use quorate_work_queue::{Blobs, Queue};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;

@@ -14,7 +14,8 @@ use quorate_work_queue::internal::{Dispatcher, provides};
 use quorate_work_queue::machine::{
     Failure, Lease, PipelineSpec, PipelineView, Resources, RunId, Settlement, Stage, limits,
 };
-use quorate_work_queue::{Context, Handler, Queue, WorkerReport};
+use quorate_work_queue::workers::WorkerReport;
+use quorate_work_queue::{Context, Handler, Queue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::Path;

@@ -6,9 +6,9 @@
 use super::process::Variables;
 use super::scripts::{Script, normalized};
 use super::{StartError, User};
-use quorate_work_queue::Schedule;
 use quorate_work_queue::internal::Dir;
 use quorate_work_queue::machine::{Lease, Stage, StageKind};
+use quorate_work_queue::schedules::Schedule;
 use rustix::fs::{FileType, FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};

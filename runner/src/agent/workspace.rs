@@ -5,7 +5,7 @@ use super::secrets::Mask;
 use super::workdir::AgentDir;
 use super::{Config, StartError, User};
 use quorate_core::system::Renames;
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use std::sync::Once;
 
 /// The directory of an agent, and what its attempts need to fill and store theirs.

@@ -9,7 +9,8 @@ use super::known::{KnownRun, cancel_hint, check_alone};
 use super::resume::ResumeOptions;
 use crate::error::{Error, Result};
 use quorate_core::error::Hint;
-use quorate_work_queue::{Name, PipelineSpec, RunId, RunState};
+use quorate_work_queue::pipelines::{PipelineSpec, RunId, RunState};
+use quorate_work_queue::queues::Name;
 
 const OTHER_WORK: &str =
     "it has other inputs, parameters, commands, images, scripts, files or variables";

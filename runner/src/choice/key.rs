@@ -3,7 +3,7 @@
 use crate::agent;
 use crate::hashes::stamp::Stamp;
 use crate::hashes::{is_hash, key};
-use quorate_work_queue::{PipelineSpec, RunId, Stage, StageJob};
+use quorate_work_queue::pipelines::{PipelineSpec, RunId, Stage, StageJob};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;

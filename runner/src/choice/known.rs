@@ -4,7 +4,8 @@
 use crate::error::Error;
 use crate::runner::command_hint;
 use quorate_core::error::Hint;
-use quorate_work_queue::{Name, RunId, RunState, RunView, StageView};
+use quorate_work_queue::pipelines::{RunId, RunState, RunView, StageView};
+use quorate_work_queue::queues::Name;
 
 /// The parts of a [`RunView`] on which the choice depends.
 #[derive(Clone, Debug)]

@@ -4,10 +4,10 @@ use crate::agent::AbsentFiles;
 use crate::error::Error;
 use crate::hashes::is_unstored;
 use futures::{Stream, StreamExt as _, stream};
-use quorate_work_queue::{
-    Blob, BlobError, Blobs, Error as QueueError, ItemView, JobFilter, JobView, Queue, Run, RunView,
-    State,
-};
+use quorate_work_queue::files::{Blob, BlobError, Blobs};
+use quorate_work_queue::jobs::{JobFilter, JobView, State};
+use quorate_work_queue::pipelines::{ItemView, Run, RunView};
+use quorate_work_queue::{Error as QueueError, Queue};
 use std::time::Duration;
 
 /// Maximum number of jobs that are examined in each state of a stage. A job without its file stays among the oldest ones.

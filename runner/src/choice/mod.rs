@@ -23,10 +23,10 @@ use crate::error::{Error, Result};
 use crate::event::Events;
 use decide::{Choice, Inspection, Step};
 use known::KnownRun;
-use quorate_work_queue::{
-    Blob, Blobs, Code, Error as QueueError, NewRun, PipelineSpec, PipelineView, Queue, Run, RunId,
-    RunView,
-};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::{Blob, Blobs};
+use quorate_work_queue::pipelines::{NewRun, PipelineSpec, PipelineView, Run, RunId, RunView};
+use quorate_work_queue::{Error as QueueError, Queue};
 use std::collections::BTreeMap;
 
 /// Acts on the runs of a stored pipeline for one request.

@@ -4,7 +4,8 @@
 use super::lost::lacks_any;
 use crate::agent::{Outlook, output_paths};
 use futures::TryStreamExt as _;
-use quorate_work_queue::{Blobs, Item, ItemView, PipelineSpec, Run, RunState, RunView};
+use quorate_work_queue::files::Blobs;
+use quorate_work_queue::pipelines::{Item, ItemView, PipelineSpec, Run, RunState, RunView};
 use std::time::UNIX_EPOCH;
 
 /// Whether each job of a run was cached, would be cached again, and would give the same results. Only a local forecast is exact.

@@ -8,7 +8,8 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::runner::{Runner, command_hint};
 use quorate_core::text::count;
-use quorate_work_queue::{Name, PipelineSpec, PipelineView, Run, RunView, StageView};
+use quorate_work_queue::pipelines::{PipelineSpec, PipelineView, Run, RunView, StageView};
+use quorate_work_queue::queues::Name;
 
 /// The options that continue a run with the current commands.
 #[derive(Clone, Debug, Default)]

@@ -8,7 +8,9 @@ use super::key::resumed_key;
 use super::known::KnownRun;
 use super::resume::ResumeOptions;
 use crate::hashes::key;
-use quorate_work_queue::{Name, PipelineSpec, Resources, RunId, RunState};
+use quorate_work_queue::pipelines::{PipelineSpec, RunId, RunState};
+use quorate_work_queue::queues::Name;
+use quorate_work_queue::workers::Resources;
 
 /// Returns a pipeline with the stages `a` and `b`, of which the second has this command.
 pub(crate) fn spec(command: &str) -> PipelineSpec {

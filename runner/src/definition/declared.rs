@@ -4,7 +4,9 @@ use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::hashes::{HashCache, changed};
 use crate::inputs::upload::require_store;
-use quorate_work_queue::{Blob, Blobs, Error as QueueError, PipelineSpec, Queue, limits};
+use quorate_work_queue::files::{Blob, Blobs};
+use quorate_work_queue::pipelines::PipelineSpec;
+use quorate_work_queue::{Error as QueueError, Queue, limits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

@@ -8,10 +8,12 @@ use crate::hashes::HashCache;
 use crate::runner::Runner;
 use quorate_core::error::Hint;
 use quorate_core::files;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::machine::CacheKey;
-use quorate_work_queue::{
-    Blobs, Code, Error as QueueError, Name, PipelineSpec, PipelineView, Queue, Stage,
-};
+use quorate_work_queue::pipelines::{PipelineSpec, PipelineView, Stage};
+use quorate_work_queue::queues::Name;
+use quorate_work_queue::{Error as QueueError, Queue};
 use std::path::{Path, PathBuf};
 
 /// The limit on the size of a file.

@@ -9,7 +9,8 @@ use crate::choice::ResumeOptions;
 use crate::choice::known::{KnownRun, cancel_hint, check_alone};
 use crate::error::Result;
 use crate::event::Event;
-use quorate_work_queue::{Name, RunState};
+use quorate_work_queue::pipelines::RunState;
+use quorate_work_queue::queues::Name;
 
 /// A request, and the earlier runs of its pipeline.
 pub(super) struct Choice<'a> {

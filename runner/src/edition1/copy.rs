@@ -7,7 +7,7 @@ use crate::inputs::paths::common_dir;
 use crate::results::download::{self, Content, payload_name, payload_of};
 use crate::results::{Destination, RunResults, WrittenFile, warnings};
 use quorate_core::text::count;
-use quorate_work_queue::Item;
+use quorate_work_queue::pipelines::Item;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 

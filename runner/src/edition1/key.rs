@@ -7,7 +7,7 @@ use crate::agent;
 use crate::choice::key::{Env, FIELDS_AFTER_0_1_2, env_hash};
 use crate::choice::resume::Change;
 use crate::hashes::{is_hash, key};
-use quorate_work_queue::{PipelineSpec, RunView, Stage};
+use quorate_work_queue::pipelines::{PipelineSpec, RunView, Stage};
 use std::io::Read as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;

@@ -23,7 +23,8 @@ use crate::run::feed::{FILES_AT_ONCE, Feeder, ITEMS_AT_ONCE};
 use choice::{Choice, Start};
 use key::RunKey;
 use quorate_core::error::Hint;
-use quorate_work_queue::{Code, Run, RunState, RunView};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::pipelines::{Run, RunState, RunView};
 use sha2::{Digest as _, Sha256};
 use std::time::UNIX_EPOCH;
 

@@ -2,7 +2,8 @@
 
 use crate::inputs::Item as Input;
 use crate::inputs::paths::common_dir;
-use quorate_work_queue::{Item, RunView, limits};
+use quorate_work_queue::limits;
+use quorate_work_queue::pipelines::{Item, RunView};
 use std::path::{Component, Path, PathBuf};
 
 /// Labels the items of one run.

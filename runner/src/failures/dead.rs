@@ -7,7 +7,10 @@ use crate::inputs::input_of;
 use crate::runner::Runner;
 use quorate_core::error::Reason;
 use quorate_core::text::{count, on_one_line};
-use quorate_work_queue::{Code, Error as QueueError, JobId, Queue, Run, RunView, State};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::State;
+use quorate_work_queue::pipelines::{Run, RunView};
+use quorate_work_queue::{Error as QueueError, JobId, Queue};
 use std::path::{Path, PathBuf};
 
 /// The dead jobs that an error has as data.

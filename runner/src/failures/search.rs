@@ -1,8 +1,11 @@
 //! Finds the jobs of a run that may have failed. A queue has no index of them, so each look reads a few short pages.
 
+use quorate_work_queue::jobs::{JobFilter, JobView, State};
 use quorate_work_queue::machine::{Answer, Query};
+use quorate_work_queue::pipelines::{RunId, StageView};
+use quorate_work_queue::queues::Name;
 use quorate_work_queue::service::RequestContext;
-use quorate_work_queue::{Error, JobFilter, JobId, JobView, Name, Queue, RunId, StageView, State};
+use quorate_work_queue::{Error, JobId, Queue};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The size of a page of delayed or dead jobs.

@@ -1,7 +1,8 @@
 //! Counts the failed jobs of each stage by their cause, and decides what is worth a line. It does no I/O.
 
 use quorate_core::text::count;
-use quorate_work_queue::{JobId, Name};
+use quorate_work_queue::JobId;
+use quorate_work_queue::queues::Name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use futures::{StreamExt as _, stream};
 use quorate_core::lock;
-use quorate_work_queue::Blob;
+use quorate_work_queue::files::Blob;
 use quorate_work_queue::internal::Checksum;
 use std::fs::File;
 use std::io;

@@ -3,8 +3,8 @@
 use super::HashCache;
 use super::stamp::{Stamp, sha256};
 use quorate_core::lock;
+use quorate_work_queue::files::{Blob, BlobError};
 use quorate_work_queue::internal::{Checksum, OWN, StandIns, file_name};
-use quorate_work_queue::{Blob, BlobError};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -194,7 +194,7 @@ impl StandIns for LocalFiles {
 mod tests {
     use super::*;
     use crate::event::Events;
-    use quorate_work_queue::Blobs;
+    use quorate_work_queue::files::Blobs;
 
     #[tokio::test]
     async fn an_input_stands_in_only_while_it_has_its_content() {

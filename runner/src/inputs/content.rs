@@ -7,7 +7,7 @@ use crate::input_time;
 use crate::inputs::Item as Input;
 use crate::inputs::paths::{Here, common_dir, item_of};
 use crate::inputs::{Inputs, Items};
-use quorate_work_queue::Item;
+use quorate_work_queue::pipelines::Item;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::inputs::template::Text;
 use crate::inputs::{Item as Input, Jobs, Template};
-use quorate_work_queue::Item;
+use quorate_work_queue::pipelines::Item;
 use std::sync::Arc;
 
 /// Turns inputs into items.

@@ -25,7 +25,7 @@ pub use template::Template;
 use crate::error::{Error, Result};
 use crate::event::Events;
 use bytes::Bytes;
-use quorate_work_queue::NewJob;
+use quorate_work_queue::jobs::NewJob;
 use selection::{Selection, root_of};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -88,7 +88,7 @@ pub fn read(
 pub fn input_of(labels: &[(Arc<str>, Arc<str>)]) -> Option<&str> {
     let found = labels
         .iter()
-        .find(|(key, _)| &**key == quorate_work_queue::Item::INPUT);
+        .find(|(key, _)| &**key == quorate_work_queue::pipelines::Item::INPUT);
     found.map(|(_, path)| &**path)
 }
 

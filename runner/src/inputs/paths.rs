@@ -6,7 +6,8 @@ use crate::error::{Error, Result};
 use crate::inputs::Item as Input;
 use crate::inputs::Items;
 use crate::inputs::source::File;
-use quorate_work_queue::{Item, limits};
+use quorate_work_queue::limits;
+use quorate_work_queue::pipelines::Item;
 use std::path::{Path, PathBuf};
 
 /// The current directory.

@@ -4,8 +4,9 @@ use super::source::{File, Item};
 use crate::error::{Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error as QueueError, Reason};
+use quorate_work_queue::Queue;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::machine::Blob;
-use quorate_work_queue::{Blobs, Queue};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -2,7 +2,11 @@
 
 use super::LocalHost;
 use crate::error::Result;
-use quorate_work_queue::{BlobUsage, Code, JobFilter, Name, Queue};
+use quorate_work_queue::Queue;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::BlobUsage;
+use quorate_work_queue::jobs::JobFilter;
+use quorate_work_queue::queues::Name;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -6,11 +6,13 @@ use crate::hashes::LocalFiles;
 use quorate_core::error::Reason;
 use quorate_core::log::LogError;
 use quorate_core::machine::StateMachine as _;
+use quorate_work_queue::cluster::StartError;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::machine::{Command, QueueStateMachine, Settle, Settlement};
 use quorate_work_queue::service::RequestContext;
-use quorate_work_queue::{
-    Blobs, Code, Error as QueueError, NodeConfig, Queue, Resources, StartError,
-};
+use quorate_work_queue::workers::Resources;
+use quorate_work_queue::{Error as QueueError, NodeConfig, Queue};
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use super::LocalHost;
 use super::cleanup::finish_sweeps;
 use crate::error::Result;
-use quorate_work_queue::{RunState, RunView};
+use quorate_work_queue::pipelines::{RunState, RunView};
 
 impl LocalHost {
     /// Removes the cached work of the run that a completed one has repeated, also from the log.

@@ -8,11 +8,12 @@ use crate::error::{Error, Result};
 use crate::inputs::input_of;
 use futures::TryStreamExt as _;
 use quorate_core::types::Slot;
+use quorate_work_queue::JobId;
+use quorate_work_queue::files::{BlobEntry, BlobError};
 use quorate_work_queue::internal::{OWN, StandIns as _, TREE, blocking};
-use quorate_work_queue::{
-    BlobEntry, BlobError, ItemView, JobFilter, JobId, Name, PipelineSpec, Run, RunState, RunView,
-    Stage, State,
-};
+use quorate_work_queue::jobs::{JobFilter, State};
+use quorate_work_queue::pipelines::{ItemView, PipelineSpec, Run, RunState, RunView, Stage};
+use quorate_work_queue::queues::Name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

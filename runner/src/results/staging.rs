@@ -4,7 +4,7 @@
 
 use super::download::{Content, require_store, unusable};
 use crate::error::{Error, Result};
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

@@ -3,7 +3,7 @@
 use crate::agent::{ResultItem, is_flattened};
 use crate::event::Events;
 use quorate_core::text::count;
-use quorate_work_queue::Blob;
+use quorate_work_queue::files::Blob;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 

@@ -11,7 +11,9 @@ use crate::error::{Error, Result};
 use crate::hashes::stamp::Stamp;
 use crate::results::WrittenFile;
 use crate::runner::Runner;
-use quorate_work_queue::{Blob, Blobs, CancellationToken, PipelineSpec, Run, RunView};
+use quorate_work_queue::files::{Blob, Blobs};
+use quorate_work_queue::pipelines::{PipelineSpec, Run, RunView};
+use quorate_work_queue::workers::CancellationToken;
 use std::path::Path;
 
 /// The run that serves a request.

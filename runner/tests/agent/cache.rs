@@ -1,7 +1,8 @@
 //! Proves what the cache stores and replays, that forecasts agree with runs, and how the editions treat files.
 
 use super::project::Project;
-use quorate_work_queue::{Item, Name, NewRun};
+use quorate_work_queue::pipelines::{Item, NewRun};
+use quorate_work_queue::queues::Name;
 
 fn one_stage(fields: &str) -> String {
     format!("edition = 2\n[[stages]]\nname = 'a'\n{fields}")

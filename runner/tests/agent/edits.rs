@@ -4,7 +4,7 @@ use super::project::{Project, Ran};
 use quorate_core::{hash, planted};
 use quorate_runner::agent::planted::Bug;
 use quorate_runner::agent::{OwnImage, StdoutUse};
-use quorate_work_queue::{Item, NewRun};
+use quorate_work_queue::pipelines::{Item, NewRun};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -5,8 +5,11 @@ use bytes::Bytes;
 use quorate_queue_contract::fake::FakeJob;
 use quorate_queue_contract::literal;
 use quorate_runner::agent::run;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::machine::{BatchId, Blob, ChildView, Completion, JobId, Settlement, State};
-use quorate_work_queue::{Blobs, JobError, Name, Pipeline, StageKind};
+use quorate_work_queue::pipelines::StageKind;
+use quorate_work_queue::queues::Name;
+use quorate_work_queue::{JobError, Pipeline};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use super::{Bench, failure, job};
 use bytes::Bytes;
 use quorate_queue_contract::fake::FakeJob;
 use quorate_runner::agent::{StartError, User};
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::machine::Settlement;
 use std::os::unix::fs::PermissionsExt;
 

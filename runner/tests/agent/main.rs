@@ -19,8 +19,8 @@ use bytes::Bytes;
 use quorate_harness::built_program;
 use quorate_queue_contract::fake::{FakeJob, FakeQueue};
 use quorate_runner::agent::{Config, DisplayMode, Helper, JobExecutor, StartError, run};
-use quorate_work_queue::WorkerReport;
 use quorate_work_queue::machine::{Failure, Settlement};
+use quorate_work_queue::workers::WorkerReport;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -96,7 +96,8 @@ impl Bench {
 
 /// Runs one job on a real replica. Returns its result, which must be a string, and the number of its files.
 async fn result_and_files(bench: &Bench, payload: u32) -> (String, usize) {
-    let blobs = quorate_work_queue::Blobs::open(bench.config.blobs.as_ref().unwrap()).unwrap();
+    let blobs =
+        quorate_work_queue::files::Blobs::open(bench.config.blobs.as_ref().unwrap()).unwrap();
     let queue = quorate_work_queue::Queue::in_memory().await.unwrap();
     let queue = queue.blobs(blobs.clone());
     let id = queue.enqueue("q", &payload).await.unwrap();

@@ -3,9 +3,10 @@
 use super::Bench;
 use futures::TryStreamExt as _;
 use quorate_runner::agent::{self, Forecast, Images, KnownRecipes, StageForecast};
-use quorate_work_queue::{
-    Blob, Blobs, Item, ItemView, Name, NewRun, PipelineSpec, Queue, RunState,
-};
+use quorate_work_queue::Queue;
+use quorate_work_queue::files::{Blob, Blobs};
+use quorate_work_queue::pipelines::{Item, ItemView, NewRun, PipelineSpec, RunState};
+use quorate_work_queue::queues::Name;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

@@ -409,7 +409,7 @@ impl QueueService for FakeQueue {
     async fn query(&self, _caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         match query {
             Query::BlobStore { .. } => {
-                let mut view = quorate_work_queue::BlobStoreView::default();
+                let mut view = quorate_work_queue::files::BlobStoreView::default();
                 view.cluster_id = "c".into();
                 Ok(Answer::BlobStore(Box::new(view)))
             }

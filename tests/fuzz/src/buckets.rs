@@ -8,7 +8,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_core::lock;
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use quorate_work_queue::machine::Blob;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;

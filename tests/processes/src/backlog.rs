@@ -3,11 +3,12 @@
 use anyhow::{bail, ensure};
 use bytes::Bytes;
 use quorate_core::types::Name;
+use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{
     Command, Completion, Lease, LeaseRequest, NewJob, SessionId, Settle, Settlement,
 };
+use quorate_work_queue::queues::Settings;
 use quorate_work_queue::service::RequestContext;
-use quorate_work_queue::{Queue, Settings};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};

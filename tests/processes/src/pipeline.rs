@@ -3,7 +3,9 @@
 
 use super::{Chaos, Cluster};
 use anyhow::{Context as _, ensure};
-use quorate_work_queue::{Emitter, Fail, JobError, Pipeline, Queue, Stage, StageContext};
+use quorate_work_queue::pipelines::{Stage, StageContext};
+use quorate_work_queue::workers::Fail;
+use quorate_work_queue::{Emitter, JobError, Pipeline, Queue};
 use std::time::{Duration, Instant};
 
 /// The time limit for a hundred items, in addition to a minute. It is generous, because the host may be busy.

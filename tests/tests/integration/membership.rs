@@ -3,7 +3,8 @@
 use quorate_leader_election::Election;
 use quorate_processes::Cluster;
 use quorate_processes::load::Load;
-use quorate_work_queue::{ChangeRequest, NewMember, NodeConfig, Principal, Queue};
+use quorate_work_queue::cluster::{ChangeRequest, NewMember, Principal};
+use quorate_work_queue::{NodeConfig, Queue};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -125,7 +125,7 @@ impl StageContext {
     /// Adds a file to the item that the closure returns. The files of the job's own item are not passed on otherwise, except by
     /// filters and splitters.
     ///
-    /// More than 16 files are [listed in the blob store](crate::Blobs::expand). Uploads and the files of different jobs are then
+    /// More than 16 files are [listed in the blob store](crate::files::Blobs::expand). Uploads and the files of different jobs are then
     /// copied next to the list, so that the cleanup keeps them.
     pub fn attach(&self, file: Blob) {
         self.effects().files.push(file);

@@ -38,7 +38,7 @@ impl Queue {
         self.execute(Command::Purge { queue }).await?.count()
     }
 
-    /// Makes a queue reject new jobs with [`OverQuota`](crate::Code::OverQuota) until no job waits or runs. This returns at once.
+    /// Makes a queue reject new jobs with [`OverQuota`](crate::errors::Code::OverQuota) until no job waits or runs. This returns at once.
     pub async fn drain(&self, queue: &str) -> Result<(), Error> {
         let queue = Name::new(queue)?;
         self.done(Command::Drain { queue }).await

@@ -3,8 +3,10 @@
 use super::Queue;
 use crate::machine::Command;
 #[cfg(feature = "node")]
-use crate::{NodeConfig, StartError, machine::QueueStateMachine, service::Retrying};
+use crate::{NodeConfig, machine::QueueStateMachine, service::Retrying};
 use quorate_core::error::Error;
+#[cfg(feature = "node")]
+use quorate_core::node::StartError;
 #[cfg(feature = "node")]
 use quorate_core::{
     node::{Call, OpenWork},

@@ -19,7 +19,7 @@ impl Queue {
     /// Returns each change of the state of a job in this queue, after a position or from now on.
     ///
     /// The stream continues through outages of the cluster, and ends after any other error. It has no gaps, except where it
-    /// contains [`EventKind::Reset`](crate::EventKind::Reset).
+    /// contains [`EventKind::Reset`](crate::queues::EventKind::Reset).
     pub async fn events(
         &self,
         queue: &str,

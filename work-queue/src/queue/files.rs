@@ -115,9 +115,9 @@ pub(crate) async fn find_copy<F: Future<Output = Result<Answer, Error>>>(
 }
 
 impl Queue {
-    /// Copies a file to the store of [`Queue::blobs`], and returns the reference for [`JobBuilder::input`](crate::JobBuilder::input).
+    /// Copies a file to the store of [`Queue::blobs`], and returns the reference for [`JobBuilder::input`](crate::jobs::JobBuilder::input).
     /// If the store already has a copy with the same name and content, that one is used. An interrupted upload to S3 continues.
-    /// The cleanup deletes the copy when no job has referred to it for the [keep time](crate::BlobSettings).
+    /// The cleanup deletes the copy when no job has referred to it for the [keep time](crate::files::BlobSettings).
     pub async fn upload(&self, file: &Path) -> Result<Blob, Error> {
         let blobs = self.required_blobs()?;
         let name = file.file_name().unwrap_or_default().to_string_lossy();

@@ -159,12 +159,12 @@ impl JobBuilder {
         self.with(|job| job.sharing_mut().requires = resources)
     }
 
-    /// Allows a second attempt while a slow one still runs, if the queue has [`Speculation`](crate::Speculation).
+    /// Allows a second attempt while a slow one still runs, if the queue has [`Speculation`](crate::queues::Speculation).
     pub fn idempotent(self) -> Self {
         self.with(|job| job.sharing_mut().idempotent = true)
     }
 
-    /// Adds an input file from [`Blobs`](crate::Blobs).
+    /// Adds an input file from [`Blobs`](crate::files::Blobs).
     pub fn input(self, blob: Blob) -> Self {
         self.with(|job| job.inputs.push(blob))
     }
@@ -204,8 +204,8 @@ impl JobBuilder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Name;
     use crate::machine::Command;
+    use quorate_core::types::Name;
 
     /// The log rejects a request of 1 MiB or more.
     #[test]

@@ -26,11 +26,13 @@ pub use results::JobFailed;
 pub(crate) use results::from_json;
 
 use crate::blobs::Blobs;
+#[cfg(feature = "client")]
+use crate::client::Client;
 use crate::machine::{Answer, Command, JobId, JobView, NewJob, Query, QueueView, Reply, Settings};
 use crate::messaging::{self, Side};
 use crate::service::{QueueService, RequestContext, with_timeout};
 #[cfg(feature = "client")]
-use crate::{ClientConfig, client::Client};
+use quorate_core::client::Config as ClientConfig;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::types::Name;
 use serde::Serialize;
@@ -48,7 +50,7 @@ pub(crate) const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// A call is retried within the [timeout](Queue::timeout), and is executed at most once. A full queue returns
-/// [`OverQuota`](crate::Code::OverQuota) at once, and a full disk [`StorageFull`](crate::Code::StorageFull). The `outcome` of an
+/// [`OverQuota`](crate::errors::Code::OverQuota) at once, and a full disk [`StorageFull`](crate::errors::Code::StorageFull). The `outcome` of an
 /// [`Error`] states whether the call may have been executed.
 ///
 /// # Dropped futures
@@ -94,7 +96,7 @@ impl Queue {
         Ok(Self::from_service(Arc::new(Client::new(config)?)))
     }
 
-    /// Closes this handle and its clones. Calls in flight and later calls return [`Stopped`](crate::Code::Stopped) at once,
+    /// Closes this handle and its clones. Calls in flight and later calls return [`Stopped`](crate::errors::Code::Stopped) at once,
     /// so stop workers and finish producers first. An embedded replica transfers leadership and closes its log. If the future
     /// is dropped, the replica may run until the last clone is dropped.
     ///

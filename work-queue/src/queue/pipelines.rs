@@ -387,7 +387,7 @@ impl Run {
     /// kept, except those of the stage `from` and the later ones. `key` replaces the key of the run.
     ///
     /// # Errors
-    /// `invalid_argument` if the version has another [graph](crate::PipelineSpec::has_graph_of), or if an unfinished job has emitted
+    /// `invalid_argument` if the version has another [graph](crate::pipelines::PipelineSpec::has_graph_of), or if an unfinished job has emitted
     /// items with a command that has changed, and its stage is not repeated.
     pub async fn resume(&self, from: Option<&str>, key: Option<&str>) -> Result<(), Error> {
         let resume = Command::ResumeRun {

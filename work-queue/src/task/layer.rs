@@ -24,7 +24,7 @@ pub struct TaskRequest {
 }
 
 /// The service that a [layer](super::Workers::layer) wraps. Its response is the JSON of the output. Its error is a boxed
-/// [`Fail`](crate::Fail), [`Retry`](crate::Retry) or [`Dead`](crate::Dead).
+/// [`Fail`](crate::workers::Fail), [`Retry`](crate::Retry) or [`Dead`](crate::Dead).
 #[derive(Clone)]
 pub struct TaskService(RunAttempt);
 

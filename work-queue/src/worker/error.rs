@@ -167,7 +167,8 @@ impl<E: Into<Box<dyn Error + Send + Sync>> + 'static> From<E> for JobError {
 /// An error type that the handler of a [`Worker`](super::Worker) or of a stage can return. It chooses between [`Fail`], [`Retry`] and [`Dead`].
 ///
 /// ```
-/// use quorate_work_queue::{Dead, IntoJobError, JobError, Retry};
+/// use quorate_work_queue::workers::IntoJobError;
+/// use quorate_work_queue::{Dead, JobError, Retry};
 /// use std::time::Duration;
 ///
 /// enum MailError {

@@ -26,7 +26,7 @@ pub struct Job<T> {
     pub checkpoint: Option<Bytes>,
     /// For a child: its batch, and its index in the batch.
     pub batch: Option<(BatchId, u32)>,
-    /// For a join job: its batch. [`Batch::results`](crate::Batch::results) returns the results of the children.
+    /// For a join job: its batch. [`Batch::results`](crate::batches::Batch::results) returns the results of the children.
     pub joins: Option<BatchId>,
     /// W3C trace context of the enqueuer, or of this attempt after [`enable_spans`](crate::enable_spans). Jobs that the handler enqueues from its own task inherit it.
     pub traceparent: Option<Arc<str>>,

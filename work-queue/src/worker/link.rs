@@ -130,7 +130,8 @@ impl QueueLink {
 #[cfg(all(test, feature = "client"))]
 mod tests {
     use super::*;
-    use crate::{ClientConfig, client::Client};
+    use crate::client::Client;
+    use quorate_core::client::Config as ClientConfig;
 
     /// Proves that workers use the stream of a client that was passed as a service. Only this stream needs a connection.
     #[tokio::test]

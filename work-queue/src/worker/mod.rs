@@ -152,7 +152,7 @@ impl Worker {
     }
 
     /// Sets the resources of the worker. It receives a job only while it has a free slot and all that the job
-    /// [requires](crate::JobBuilder::requires).
+    /// [requires](crate::jobs::JobBuilder::requires).
     pub fn provides(mut self, resources: Resources) -> Self {
         self.provides = resources;
         self

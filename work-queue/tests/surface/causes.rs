@@ -3,12 +3,13 @@
 use super::enqueue_one;
 use crate::container::Container;
 use crate::levels::{of_release, serve};
+use quorate_work_queue::cluster::Principal;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::{JobFilter, JobSelection, Redrive, Rule, State};
 use quorate_work_queue::machine::{Command, Failure, LeaseRequest, Settle, Settlement};
+use quorate_work_queue::queues::{Name, Settings};
 use quorate_work_queue::service::RequestContext;
-use quorate_work_queue::{
-    Code, JobFilter, JobSelection, Name, NodeConfig, Principal, Queue, Redrive, Rule, Settings,
-    State,
-};
+use quorate_work_queue::{NodeConfig, Queue};
 use serde_json::{Value, json};
 use std::time::Duration;
 

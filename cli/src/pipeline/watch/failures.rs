@@ -10,7 +10,9 @@ use quorate_core::error::Hint;
 use quorate_core::text::on_one_line;
 use quorate_runner::Runner;
 use quorate_runner::failures::{FailureWatcher, job_name};
-use quorate_work_queue::{JobId, JobView, RunView};
+use quorate_work_queue::JobId;
+use quorate_work_queue::jobs::JobView;
+use quorate_work_queue::pipelines::RunView;
 use std::collections::BTreeSet;
 
 /// What has been shown about the failures of one run.

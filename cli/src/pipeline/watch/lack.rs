@@ -4,7 +4,9 @@ use super::{Mode, release};
 use crate::advice::Adviser;
 use crate::tunnel;
 use quorate_core::legacy::Lack;
-use quorate_work_queue::{Name, Queue, RunView};
+use quorate_work_queue::Queue;
+use quorate_work_queue::pipelines::RunView;
+use quorate_work_queue::queues::Name;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! A bucket in the S3 server of `tests/s3` or in a stand-in, behind a proxy that injects faults. All tests share the server.
 
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use serde_json::Value;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

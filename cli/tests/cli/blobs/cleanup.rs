@@ -5,7 +5,7 @@ use super::{Site, content, until};
 use crate::support::text;
 use futures::TryStreamExt as _;
 use quorate_core::runtime::healthcheck;
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
 

@@ -3,7 +3,7 @@
 use super::bucket::{Bucket, Fault, PAGE};
 use super::{Site, content, until};
 use futures::TryStreamExt as _;
-use quorate_work_queue::{BlobEntry, BlobError};
+use quorate_work_queue::files::{BlobEntry, BlobError};
 use std::collections::BTreeMap;
 
 /// Proves that no request counts as done after a status of 200 with another body than its own.

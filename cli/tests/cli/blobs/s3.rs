@@ -5,7 +5,8 @@ use super::{LARGE, Site, content, until};
 use crate::support::{run, text};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use quorate_work_queue::{BlobEntry, BlobError, Context, Job, JobError, Queue, Worker};
+use quorate_work_queue::files::{BlobEntry, BlobError};
+use quorate_work_queue::{Context, Job, JobError, Queue, Worker};
 use serde_json::{Value, json};
 
 /// Proves that inputs, outputs, checkpoints and logs pass through a bucket for the command line, the agent and REST, and that

@@ -2,7 +2,9 @@
 
 use super::{LARGE, Site, content};
 use crate::support::{expect_exit, free_address, text};
-use quorate_work_queue::{Blob, BlobError, Blobs, ClientConfig, Queue};
+use quorate_work_queue::Queue;
+use quorate_work_queue::cluster::ClientConfig;
+use quorate_work_queue::files::{Blob, BlobError, Blobs};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -4,7 +4,7 @@ use super::bucket::{Bucket, Fault, PAGE, Service, TOKEN};
 use super::{LARGE, Site, content, until};
 use crate::support::text;
 use futures::TryStreamExt as _;
-use quorate_work_queue::{BlobEntry, BlobError};
+use quorate_work_queue::files::{BlobEntry, BlobError};
 use std::collections::BTreeMap;
 
 fn buckets(google: &'static str, azure: &'static str) -> impl Iterator<Item = Bucket> {

@@ -4,7 +4,7 @@ use super::dashboard::Browser;
 use super::*;
 use crate::support::{expect_exit, text};
 use quorate_proto::queue as pb;
-use quorate_work_queue::LeaseId;
+use quorate_work_queue::workers::LeaseId;
 
 /// Completes the next job of the pipeline `a-p` with a note for the cache, which only gRPC can send.
 async fn complete(api: &Api, recipe: &str, action: pb::CacheAction) {

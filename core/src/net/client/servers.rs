@@ -22,9 +22,6 @@ use tokio::time::Instant;
 use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::client::servers";
-
 /// The interval of pings on an idle connection, which detect a dead connection before it is needed.
 const PING_EVERY: Duration = Duration::from_secs(5);
 /// The timeout for the response to a ping.
@@ -161,7 +158,7 @@ impl<A: StubFactory + 'static> Servers<A> {
             if changed.is_ok() {
                 self.leader.store(SERVERS_MAX, Ordering::Relaxed);
                 metrics::counter!("quorate_client_failovers_total").increment(1);
-                tracing::debug!(target: LOG_TARGET, server = self.name(index), next = self.name(next), %code, "switching to another server");
+                tracing::debug!(server = self.name(index), next = self.name(next), %code, "switching to another server");
                 self.search(LEADER_SEARCH_DELAY);
             }
         }
@@ -246,7 +243,10 @@ impl<A: StubFactory + 'static> Servers<A> {
             }
         }
         if clusters.iter().any(|(_, id)| *id != clusters[0].1) {
-            tracing::error!(target: LOG_TARGET, ?clusters, "the servers belong to different clusters, and requests can reach either; list only those of one in {SERVERS}");
+            tracing::error!(
+                ?clusters,
+                "the servers belong to different clusters, and requests can reach either; list only those of one in {SERVERS}"
+            );
         }
     }
 

@@ -10,9 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::tls::files";
-
 /// The limit on the size of a file, which allows several hundred certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -74,7 +71,6 @@ impl CertFiles {
                 let file = file.display().to_string();
                 if let Some(problem) = validity.warning(UnixTime::now().as_secs()) {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         file,
                         "the certificate {problem}; replace the file, which needs no restart"
                     );

@@ -21,9 +21,6 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::tls::peer";
-
 /// The limit on the duration of a handshake, which needs two round trips.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 
@@ -154,7 +151,6 @@ fn load(files: &CertFiles, node: NodeId) -> Result<Loaded, TlsError> {
         && let Err(error) = verifier.verify(own, intermediates, UnixTime::now())
     {
         tracing::warn!(
-            target: LOG_TARGET,
             %error,
             "other nodes reject the certificate of this node if they trust the same authorities; correct \
              {PEER_TLS_CERT} or {PEER_TLS_CA}, which needs no restart"

@@ -9,9 +9,6 @@ use crate::types::Principal;
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::runtime::token";
-
 /// A shorter token does not contain the 256 random bits that it should have.
 const TOKEN_CHARS_RECOMMENDED: usize = 32;
 
@@ -67,7 +64,6 @@ fn token(line: &str) -> Token {
     let name = format!("token:{}", hex(&digest[..4]));
     if line.len() < TOKEN_CHARS_RECOMMENDED {
         tracing::warn!(
-            target: LOG_TARGET,
             principal = name,
             "the token has fewer than {TOKEN_CHARS_RECOMMENDED} characters and may be guessed; create one with `openssl rand -hex 32`"
         );

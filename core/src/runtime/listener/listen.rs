@@ -12,9 +12,6 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::runtime::listen";
-
 /// The settings that encrypt the connections of the API.
 const TLS: Setting = Setting(
     "QUORATE_TLS_CERT and QUORATE_TLS_KEY",
@@ -42,7 +39,7 @@ impl BindPolicy {
         match self {
             Self::Enforce => Err(Failure::config(reason)),
             Self::Warn => {
-                tracing::warn!(target: LOG_TARGET, "{reason}");
+                tracing::warn!("{reason}");
                 Ok(())
             }
         }
@@ -61,7 +58,6 @@ pub(in crate::runtime) fn check_api(
     if settings.requires_credentials() {
         if settings.tls_cert.is_none() {
             tracing::warn!(
-                target: LOG_TARGET,
                 %api,
                 "tokens are sent without encryption; set {TLS} unless only trusted hosts are on that network"
             );

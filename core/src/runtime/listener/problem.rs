@@ -10,9 +10,6 @@ use std::borrow::Cow;
 use utoipa::openapi::{self, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::runtime::problem";
-
 /// The media type of a problem.
 pub const MEDIA_TYPE: &str = "application/problem+json";
 
@@ -90,7 +87,7 @@ impl IntoResponse for ProblemBody {
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         if self.code == Code::Internal {
-            tracing::error!(target: LOG_TARGET, error = %self.detail, "internal error");
+            tracing::error!(error = %self.detail, "internal error");
         }
         ProblemBody::from(&self).into_response()
     }

@@ -32,9 +32,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Level;
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::runtime::serve";
-
 /// The limit on the idle time of an HTTP/1.1 connection between requests.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
@@ -143,7 +140,7 @@ impl Server {
         let thread = std::thread::Builder::new().name(format!("quorate-{name}"));
         thread.spawn(move || {
             if let Err(error) = serve() {
-                tracing::error!(target: LOG_TARGET, listener = name, %error, "the listener cannot be served");
+                tracing::error!(listener = name, %error, "the listener cannot be served");
             }
         })?;
         Ok(())
@@ -207,7 +204,7 @@ async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connec
         match tls.accept(socket.clone()).await {
             Ok(it) => Some((Either::Right(Box::new(it.stream)), it.http2, it.principal)),
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "a TLS handshake on the API listener failed");
+                tracing::debug!(%error, "a TLS handshake on the API listener failed");
                 metrics::counter!("quorate_http_refused_total", "code" => "tls").increment(1);
                 None
             }

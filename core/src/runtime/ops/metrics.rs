@@ -14,9 +14,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Log filters of users name this target.
-const LOG_TARGET: &str = "quorate_core::runtime::metrics";
-
 /// A scrape waits this long for the values of the service, and then responds without them.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -53,7 +50,7 @@ impl Metrics {
         let install = || {
             let recorder = Arc::new(Recorder::new(objects_max));
             if let Err(error) = metrics::set_global_recorder(Arc::clone(&recorder)) {
-                tracing::warn!(target: LOG_TARGET, %error, "the ops listener has no metrics");
+                tracing::warn!(%error, "the ops listener has no metrics");
                 return None;
             }
             let start = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -180,7 +177,7 @@ pub(in crate::runtime) fn raise_fd_limit() {
     if current.unwrap_or(u64::MAX) < highest.unwrap_or(u64::MAX)
         && let Err(error) = setrlimit(Resource::Nofile, raised)
     {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot raise the limit on open file descriptors");
+        tracing::warn!(%error, "cannot raise the limit on open file descriptors");
     }
 }
 

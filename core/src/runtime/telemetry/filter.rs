@@ -74,8 +74,7 @@ fn parse(text: &str, has_access_log: bool) -> Result<Targets, String> {
         ) {
             (Ok(default), _) => targets.with_default(default),
             (_, Ok(parsed)) if is_target(target) && !level.is_empty() => {
-                let moved = moved_target(target).map(|moved| (moved, parsed));
-                targets.with_targets(moved).with_target(target, parsed)
+                targets.with_target(target, parsed)
             }
             _ => {
                 return Err(format!(
@@ -85,18 +84,6 @@ fn parse(text: &str, has_access_log: bool) -> Result<Targets, String> {
         };
     }
     Ok(targets)
-}
-
-/// Returns the present target of the worker agent's lines, for a target that selects them in version 0.1.2.
-fn moved_target(target: &str) -> Option<String> {
-    const OLD: &str = "quorate_work_queue";
-    let module = match target.strip_prefix(OLD)? {
-        "" => "::agent",
-        module => module,
-    };
-    module
-        .starts_with("::agent")
-        .then(|| format!("quorate_runner{module}"))
 }
 
 /// Returns the level that a filter has for a target.
@@ -194,22 +181,6 @@ async fn put_log(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_released_targets_of_the_agent_still_select_its_lines() {
-        for (filter, expected) in [
-            ("info,quorate_work_queue=debug", LevelFilter::DEBUG),
-            ("info,quorate_work_queue::agent::http=off", LevelFilter::OFF),
-            ("info,quorate_work_queue::api=debug", LevelFilter::INFO),
-        ] {
-            let targets = parse(filter, false).unwrap();
-            assert_eq!(
-                level(&targets, "quorate_runner::agent::http"),
-                expected,
-                "{filter}"
-            );
-        }
-    }
 
     #[test]
     fn the_api_neither_silences_the_audit_log_nor_turns_on_libraries() {

@@ -4,7 +4,7 @@ use crate::job::blocking;
 use anyhow::{Context as _, ensure};
 use quorate_core::text::{hex, is_control};
 use quorate_runner::FileHash;
-use quorate_work_queue::{BlobEntry, Blobs};
+use quorate_work_queue::files::{BlobEntry, Blobs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::path::{Component, Path, PathBuf};

@@ -12,7 +12,7 @@ use crate::job::blocking;
 use crate::run::default_output;
 use anyhow::{Context as _, bail, ensure};
 use futures::TryStreamExt as _;
-use quorate_work_queue::{Blob, BlobError, Blobs};
+use quorate_work_queue::files::{Blob, BlobError, Blobs};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use std::collections::BTreeSet;

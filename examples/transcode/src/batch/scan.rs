@@ -9,7 +9,7 @@ use super::output::RECORDS;
 use super::refusal;
 use futures::TryStreamExt as _;
 use quorate_core::text::count;
-use quorate_work_queue::{BlobEntry, BlobError, Blobs};
+use quorate_work_queue::files::{BlobEntry, BlobError, Blobs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::Read as _;

@@ -3,7 +3,8 @@
 use super::local::DIR;
 use crate::say::size;
 use anyhow::{bail, ensure};
-use quorate_work_queue::{Code, Error};
+use quorate_work_queue::Error;
+use quorate_work_queue::errors::Code;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;

@@ -5,8 +5,8 @@ use crate::film::plan::Plan;
 use crate::film::verify::Check;
 use crate::item::Made;
 use crate::job::history::{self, Kind};
-use quorate_work_queue::RunView;
-use quorate_work_queue::{AttemptOutcome, JobView, State};
+use quorate_work_queue::jobs::{AttemptOutcome, JobView, State};
+use quorate_work_queue::pipelines::RunView;
 use std::collections::BTreeSet;
 
 /// Audits the jobs of a film against its plan.

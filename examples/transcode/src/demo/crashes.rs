@@ -7,7 +7,8 @@ use crate::job::start::Film;
 use crate::job::watch::FilmProgress;
 use crate::say::Teller;
 use anyhow::{Context as _, bail};
-use quorate_work_queue::{AttemptOutcome, JobId, State};
+use quorate_work_queue::JobId;
+use quorate_work_queue::jobs::{AttemptOutcome, State};
 use std::time::{Duration, Instant};
 
 /// The share of completed jobs at which the worker is killed.

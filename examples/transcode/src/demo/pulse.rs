@@ -2,7 +2,7 @@
 //! of them on a majority before it responds.
 
 use quorate_work_queue::Queue;
-use quorate_work_queue::Settings;
+use quorate_work_queue::queues::Settings;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;

@@ -5,7 +5,7 @@ use crate::item::payload::Payload;
 use crate::item::{ENCODE, EXIT_UNREADABLE, Piece, SPLIT};
 use quorate_core::error::Error;
 use quorate_core::legacy;
-use quorate_work_queue::{Attempt, AttemptOutcome, JobFilter, JobView, State};
+use quorate_work_queue::jobs::{Attempt, AttemptOutcome, JobFilter, JobView, State};
 
 /// Maximum length of a reason, in characters.
 const REASON_MAX: usize = 600;
@@ -117,7 +117,9 @@ pub fn reason(view: &JobView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_work_queue::{JobId, LogTime, Name, NewJob};
+    use quorate_work_queue::JobId;
+    use quorate_work_queue::jobs::NewJob;
+    use quorate_work_queue::queues::{LogTime, Name};
 
     fn shortened(last_error: &str) -> JobView {
         let view = serde_json::json!({

@@ -7,7 +7,8 @@ pub mod start;
 pub mod watch;
 
 use anyhow::Context as _;
-use quorate_work_queue::{ClientConfig, Error, Queue};
+use quorate_work_queue::cluster::ClientConfig;
+use quorate_work_queue::{Error, Queue};
 use std::time::Duration;
 
 /// Connects to a queue. Each operation is repeated for up to a minute, so that a film continues while the queue changes its

@@ -6,7 +6,10 @@
 use super::start::{Film, LABEL};
 use crate::ffmpeg::Unavailable;
 use crate::item::ability;
-use quorate_work_queue::{JobFilter, JobView, LogTime, RunView, State, WorkerState};
+use quorate_work_queue::jobs::{JobFilter, JobView, State};
+use quorate_work_queue::pipelines::RunView;
+use quorate_work_queue::queues::LogTime;
+use quorate_work_queue::workers::WorkerState;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

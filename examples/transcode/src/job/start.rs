@@ -10,7 +10,10 @@ use crate::item::Request;
 use crate::item::payload::Payload;
 use anyhow::Context as _;
 use quorate_core::runtime::settings::FlagValues;
-use quorate_work_queue::{Blob, Code, NewRun, PipelineSpec, Queue, Run, RunState};
+use quorate_work_queue::Queue;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::Blob;
+use quorate_work_queue::pipelines::{NewRun, PipelineSpec, Run, RunState};
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
 

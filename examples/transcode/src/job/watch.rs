@@ -10,7 +10,8 @@ use anyhow::{Context as _, anyhow, bail};
 use futures::TryStreamExt as _;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::text::shell_word;
-use quorate_work_queue::{Blobs, RunState, RunView, StageState};
+use quorate_work_queue::files::Blobs;
+use quorate_work_queue::pipelines::{RunState, RunView, StageState};
 use std::path::Path;
 use std::time::{Duration, Instant};
 

@@ -12,7 +12,7 @@ use crate::film::tracks::Track;
 use crate::job::history::{self, Kind};
 use crate::say::{clock, escape, size};
 use base64::Engine as _;
-use quorate_work_queue::{Attempt, AttemptOutcome, JobView};
+use quorate_work_queue::jobs::{Attempt, AttemptOutcome, JobView};
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -8,7 +8,7 @@ use crate::film::summary::Summary;
 use crate::film::verify::{self, Check};
 use crate::job::history::{self, Kind};
 use crate::say;
-use quorate_work_queue::{AttemptOutcome, JobView};
+use quorate_work_queue::jobs::{AttemptOutcome, JobView};
 use std::path::PathBuf;
 
 /// Tables longer than this show only the jobs that needed more than one attempt.

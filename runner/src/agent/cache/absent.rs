@@ -4,11 +4,12 @@
 //! for the run. A worker *restores* an entry whose files are all listed: it completes the job as if its own attempt had written
 //! them. Only the files that the client has uploaded for a later stage then exist.
 
+use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{
     FileList, OWN, file_name, is_value_or_command_result, tree_path,
 };
 use quorate_work_queue::machine::{Blob, Completion, Item, limits};
-use quorate_work_queue::{BlobError, Blobs, Error, Queue};
+use quorate_work_queue::{Error, Queue};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,9 +2,10 @@
 
 use futures::future::try_join_all;
 use quorate_core::{codec, lock};
+use quorate_work_queue::Queue;
+use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{TRANSFERS_MAX, is_list};
 use quorate_work_queue::machine::{Blob, CacheNote, Completion, Item, limits};
-use quorate_work_queue::{BlobError, Blobs, Queue};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -26,11 +26,12 @@ use key::{ItemHash, Recipe};
 use quorate_core::error::{Error, Kind};
 use quorate_core::retry::Backoff;
 use quorate_core::types::Name;
+use quorate_work_queue::files::BlobError;
 use quorate_work_queue::machine::{
     Blob, CacheAction, CacheKey, CacheLookup, CacheNote, Completion, Failure, Item, Lease, RunId,
     StageInfo,
 };
-use quorate_work_queue::{BlobError, Context, Queue};
+use quorate_work_queue::{Context, Queue};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 

@@ -4,11 +4,11 @@ use super::{FileTime, InputTimes, io_failure};
 use crate::agent::workdir::INPUT;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
+use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{
     Dir, TRANSFERS_MAX, file_name, is_value_or_command_result, tree_path,
 };
 use quorate_work_queue::machine::{Blob, Failure, Lease};
-use quorate_work_queue::{BlobError, Blobs};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum length of a file name on Linux.

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesOrdered;
 use quorate_core::error::{Code, Error, Kind};
+use quorate_work_queue::Queue;
+use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{Dir, FileList, TRANSFERS_MAX, blocking};
 use quorate_work_queue::machine::{Blob, Completion, Failure, Lease, limits};
-use quorate_work_queue::{BlobError, Blobs, Queue};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 

@@ -73,7 +73,7 @@ async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> 
 #[cfg(all(test, feature = "local"))]
 mod tests {
     use crate::{LocalHost, Reason};
-    use quorate_work_queue::Code;
+    use quorate_work_queue::errors::Code;
     use std::os::unix::fs::PermissionsExt as _;
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use crate::hashes::stamp::{Stamp, sha256_in_background};
 use crate::results::download::{self, DOWNLOADS_MAX, Staging};
 use futures::{StreamExt as _, stream};
 use quorate_core::system::{sync_all, sync_dir};
-use quorate_work_queue::Blobs;
+use quorate_work_queue::files::Blobs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};

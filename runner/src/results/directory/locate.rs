@@ -11,7 +11,8 @@ use crate::error::{Error, Result};
 use crate::hashes::key;
 use crate::inputs::paths::common_dir;
 use crate::results::{Prune, RunResults};
-use quorate_work_queue::{Item, Name, PipelineSpec};
+use quorate_work_queue::pipelines::{Item, PipelineSpec};
+use quorate_work_queue::queues::Name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 

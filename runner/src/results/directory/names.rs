@@ -5,7 +5,9 @@ use super::scope::Scope;
 use crate::agent::ResultItem;
 use crate::results::download::{self, Content};
 use crate::results::download::{payload_name, payload_of};
-use quorate_work_queue::{Blob, Name, PipelineSpec};
+use quorate_work_queue::files::Blob;
+use quorate_work_queue::pipelines::PipelineSpec;
+use quorate_work_queue::queues::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A file that the directory should have.

@@ -5,7 +5,7 @@ use super::root::moved;
 use crate::agent::script_paths;
 use crate::hashes::key;
 use crate::hashes::stamp::sha256;
-use quorate_work_queue::{PipelineSpec, RunId};
+use quorate_work_queue::pipelines::{PipelineSpec, RunId};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,7 @@ use super::names::ResultFile;
 use super::record::{Claim, NO_INPUT, Record, Source};
 use super::root::Root;
 use crate::results::Completeness;
-use quorate_work_queue::Name;
+use quorate_work_queue::queues::Name;
 use std::collections::BTreeSet;
 
 /// The part of the directory that a run brings up to date.

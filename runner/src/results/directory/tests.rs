@@ -3,7 +3,7 @@
 use super::record::{Maker, Source};
 use super::root::Root;
 use super::*;
-use quorate_work_queue::Blob;
+use quorate_work_queue::files::Blob;
 use std::fs;
 use std::path::PathBuf;
 

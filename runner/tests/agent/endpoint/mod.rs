@@ -7,9 +7,8 @@ mod requests;
 use super::{Bench, failure, job};
 use quorate_runner::agent::{self, JobExecutor};
 use quorate_work_queue::machine::{Completion, Settlement};
-use quorate_work_queue::{
-    Context, Dead, Item, Job, NewRun, PipelineSpec, Queue, Run, RunState, Worker,
-};
+use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec, Run, RunState};
+use quorate_work_queue::{Context, Dead, Job, Queue, Worker};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

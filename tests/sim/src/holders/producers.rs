@@ -7,7 +7,8 @@ use axum::Router;
 use futures::future::try_join_all;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_work_queue::api::Api;
-use quorate_work_queue::{JobId, Queue, Receipt};
+use quorate_work_queue::jobs::Receipt;
+use quorate_work_queue::{JobId, Queue};
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -11,8 +11,9 @@ use quorate_core::node::{Config, Node};
 use quorate_core::{clock, lock};
 use quorate_leader_election::node::ElectionNode;
 use quorate_leader_election::service::ElectionService;
+use quorate_work_queue::Queue;
+use quorate_work_queue::queues::Settings;
 use quorate_work_queue::service::QueueService;
-use quorate_work_queue::{Queue, Settings};
 use std::sync::{Arc, Mutex};
 use tokio_util::sync::CancellationToken;
 

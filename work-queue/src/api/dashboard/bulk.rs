@@ -5,9 +5,9 @@
 use super::filter::Filter;
 use super::rows::excerpt;
 use super::{SEARCH_TIME_MAX, Visitor, optional};
-use crate::JobSelection;
 use crate::check::within;
 use crate::machine::{Answer, Command, JobId, Query, Redrive, Reply, State};
+use crate::queue::JobSelection;
 use crate::service::RequestContext;
 use askama::Template;
 use axum::response::Response;

@@ -1,9 +1,9 @@
 //! The filter that selects jobs for a list, a retry and a cancellation, as the fields of a URL or of a form.
 
 use super::{encoded, optional};
-use crate::JobFilter;
 use crate::api::rest::label;
 use crate::machine::State;
+use crate::machine::types::JobFilter;
 use askama::Template;
 use quorate_core::error::Error;
 use quorate_core::runtime::dashboard::Html;

@@ -6,7 +6,7 @@
 use super::filter::{EXACT, Filter, LOOSE};
 use super::rows::{inputs, unescaped};
 use super::{ROWS, SEARCH_TIME_MAX, Visitor, by_state, needs_upgrade};
-use crate::JobFilter;
+use crate::machine::types::JobFilter;
 use crate::machine::{JobId, JobView, NewJob, Query, QueueView, limits};
 use askama::Template;
 use quorate_core::error::Error;

@@ -1,13 +1,13 @@
 //! The calls of `quorate.queue.v1.Queues`.
 
 use super::{Answers, enqueue, requests};
-use crate::JobSelection;
 use crate::api::{Api, trace};
 use crate::check::within;
 use crate::machine::{
     Answer, Command, JobFilter, LeaseRequest, Query, Renewal, Reply, unexpected_reply,
 };
 use crate::methods::methods;
+use crate::queue::JobSelection;
 use crate::service::{QueueService as _, RequestContext};
 use crate::wire::{Wire, read};
 use crate::worker::work_stream;

@@ -1,7 +1,6 @@
 //! The bodies and query strings of requests.
 
 use super::call::Call;
-use crate::JobSelection;
 use crate::check::within;
 use crate::json::data::{Base64, present, read_bytes};
 use crate::json::job::{JobIn, JoinIn};
@@ -9,6 +8,7 @@ use crate::machine::{
     Blob, Command, Completion, Failure, Handover, JobFilter, JobId, LeaseId, Missed, OnDead,
     Overlap, Query, ResourcesIn, Schedule, SessionId, Settle, Settlement, State,
 };
+use crate::queue::JobSelection;
 use crate::service::QueueService as _;
 use crate::wire::{Wire, read};
 use quorate_core::access::Role;

@@ -78,7 +78,7 @@ shows! {
     }
 
     /// The failed jobs of a queue whose errors differ only in numbers and IDs.
-    pub Cause of crate::Cause: |cause| {
+    pub Cause of crate::machine::types::Cause: |cause| {
         /// Selects these jobs as the `cause` of a list, a redrive or a cancellation.
         #[schema(value_type = String)] id: Arc<str>,
         /// The error, with `#` in place of numbers and IDs.
@@ -102,7 +102,7 @@ shows! {
     }
 
     /// The causes of the failed jobs of a queue.
-    pub Causes of (crate::Causes, Option<JobId>): |causes| {
+    pub Causes of (crate::machine::types::Causes, Option<JobId>): |causes| {
         /// At most 500 causes. The one with the most jobs comes first.
         items: Vec<Cause> = all(causes.0.items),
         /// Number of failed jobs that `items` does not count, because there are too many causes.
@@ -186,7 +186,7 @@ shows! {
     }
 
     /// The outcome of cancelling the jobs that match a filter.
-    pub(super) CancelledJobs of crate::CancelledJobs: |cancelled| {
+    pub(super) CancelledJobs of crate::queue::CancelledJobs: |cancelled| {
         /// Number of affected jobs.
         count: u64,
         /// The last job that has matched.

@@ -10,13 +10,13 @@ mod upload;
 pub(crate) use upload::{NewUpload, UploadTarget};
 
 use super::{BlobEntry, BlobError, Blobs, Content, Listing, OWN, Source, Store};
-use crate::ClientConfig;
 use crate::machine::BlobUsage;
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_core::client::Config as ClientConfig;
 use quorate_core::error::{Code, Error};
 use retries::{Retries, is_temporary};
 use serde::de::DeserializeOwned;

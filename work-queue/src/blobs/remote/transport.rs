@@ -4,7 +4,6 @@
 //! window of the others, and pings would time out behind the data on a slow link.
 
 use super::retries::{IDLE_MAX, is_temporary, silence};
-use crate::{BearerToken, ClientConfig};
 use axum::body::Body;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HOST};
@@ -13,6 +12,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use quorate_core::client::{BearerToken, Config as ClientConfig};
 use quorate_core::error::{Code, Error, ProblemBody};
 use quorate_core::lock;
 use quorate_core::tls::upstream::Connector;

@@ -84,7 +84,7 @@ pub(in crate::machine) struct RunRow {
     pub(in crate::machine) requested: Option<LogTime>,
     /// The parameters that it overrides.
     pub(in crate::machine) params: BTreeMap<String, String>,
-    /// See [`NewRun::absent_files`](crate::NewRun::absent_files). The run gives up this reference when it ends.
+    /// See [`NewRun::absent_files`](crate::pipelines::NewRun::absent_files). The run gives up this reference when it ends.
     pub(in crate::machine) absent_files: Option<Blob>,
 }
 

@@ -31,7 +31,7 @@ pub struct Blob {
     pub size: u64,
 }
 
-/// A job to enqueue. [`JobBuilder::build`](crate::JobBuilder::build) creates one with a JSON payload.
+/// A job to enqueue. [`JobBuilder::build`](crate::jobs::JobBuilder::build) creates one with a JSON payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NewJob {

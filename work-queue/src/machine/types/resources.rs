@@ -16,7 +16,7 @@ const RESOURCE_BYTES: usize = 16;
 /// The resources that a job requires or a worker provides, by name.
 ///
 /// ```
-/// # use quorate_work_queue::Resources;
+/// # use quorate_work_queue::workers::Resources;
 /// let resources = Resources::new().quantity("gpu", 1).labels("codec", ["av1", "h264"]);
 /// assert_eq!(resources.to_string(), "codec=av1,h264 gpu=1");
 /// ```

@@ -90,7 +90,7 @@ pub struct NewRun {
     /// Starting a run with the same key and the same input returns the first one, unless that was cancelled.
     pub key: Option<Arc<str>>,
     pub items: Vec<Item>,
-    /// Whether more items follow with [`Run::feed`](crate::Run::feed).
+    /// Whether more items follow with [`Run::feed`](crate::pipelines::Run::feed).
     pub open: bool,
     /// Any hash of the whole input. If it is set, it is compared instead of `items` when the key exists.
     pub fingerprint: Option<u64>,

@@ -45,7 +45,7 @@ const WINDOW_JOBS: u32 = 16_384;
 ///
 /// # Order
 /// The jobs enter the queue in the order in which this producer and its clones accepted them, also through retries and a
-/// change of leader. Only a job that has failed with an [unknown outcome](crate::Kind::Unknown) may still enter it later.
+/// change of leader. Only a job that has failed with an [unknown outcome](crate::errors::Kind::Unknown) may still enter it later.
 ///
 /// To keep the order, one request is in flight at a time, with up to 1,000 jobs and 512 KiB. If the cluster is far away and the
 /// order does not matter, several producers are faster than one.

@@ -20,7 +20,7 @@ pub struct NotStored {
     pub stored: u64,
     /// The number of jobs that are certainly not stored.
     pub failed: u64,
-    /// The number of jobs that may or may not be stored. With [dedupe keys](crate::JobBuilder::dedupe_key), they can be sent again.
+    /// The number of jobs that may or may not be stored. With [dedupe keys](crate::jobs::JobBuilder::dedupe_key), they can be sent again.
     pub unknown: u64,
     /// The first failure.
     pub cause: Error,

@@ -4,7 +4,7 @@ use super::{Found, Other, other_kind};
 use crate::batch::file::{File, shown};
 use anyhow::Context as _;
 use futures::TryStreamExt as _;
-use quorate_work_queue::{BlobEntry, Blobs};
+use quorate_work_queue::files::{BlobEntry, Blobs};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -5,7 +5,7 @@ use crate::batch::file::{Content, File, short_hash, shown};
 use crate::batch::output::{Output, RECORDS};
 use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_work_queue::Blob;
+use quorate_work_queue::files::Blob;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -6,7 +6,9 @@ use crate::item::Piece;
 use crate::item::payload::Payload;
 use crate::job::history::{self, Kind};
 use anyhow::Context as _;
-use quorate_work_queue::{Blob, JobView, LogTime};
+use quorate_work_queue::files::Blob;
+use quorate_work_queue::jobs::JobView;
+use quorate_work_queue::queues::LogTime;
 
 /// A job of a worker, with the work of its agent, such as copying and hashing.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -4,7 +4,9 @@ use super::{complete, config, lease, payloads, start, url};
 use quorate_core::node::backup;
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::Postgres;
-use quorate_work_queue::{NodeConfig, Principal, Queue, State};
+use quorate_work_queue::cluster::Principal;
+use quorate_work_queue::jobs::State;
+use quorate_work_queue::{NodeConfig, Queue};
 use std::path::Path;
 use std::process::Output;
 

@@ -6,7 +6,10 @@ use super::{
 use quorate_core::node::backup::{self, Schedule};
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::Postgres;
-use quorate_work_queue::{BlobSettings, Blobs, Code, NodeConfig, Principal, Queue};
+use quorate_work_queue::cluster::Principal;
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::files::{BlobSettings, Blobs};
+use quorate_work_queue::{NodeConfig, Queue};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -7,8 +7,9 @@ use super::{
 use quorate_processes::backlog::Backlog;
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::Postgres;
+use quorate_work_queue::jobs::State;
 use quorate_work_queue::machine::Lease;
-use quorate_work_queue::{JobId, Queue, State};
+use quorate_work_queue::{JobId, Queue};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]

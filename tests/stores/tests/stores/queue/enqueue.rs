@@ -5,7 +5,10 @@ use super::{
 };
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::{PASSWORD, Postgres};
-use quorate_work_queue::{BatchId, Queue, Settings, State};
+use quorate_work_queue::Queue;
+use quorate_work_queue::batches::BatchId;
+use quorate_work_queue::jobs::State;
+use quorate_work_queue::queues::Settings;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;

@@ -15,8 +15,11 @@ mod tables;
 use quorate_core::service::{ClusterInfo, RequestContext};
 use quorate_store_postgres::PostgresStore;
 use quorate_store_tests::postgres::{PASSWORD, Postgres};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::{JobFilter, JobView};
 use quorate_work_queue::machine::{Command, Completion, Lease, LeaseRequest, Settle, Settlement};
-use quorate_work_queue::{Code, Error, JobFilter, JobView, Name, NodeConfig, Queue};
+use quorate_work_queue::queues::Name;
+use quorate_work_queue::{Error, NodeConfig, Queue};
 use std::time::{Duration, Instant};
 use tokio_postgres::{Client, NoTls};
 

@@ -7,7 +7,10 @@ use crate::contract::name;
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::Postgres;
-use quorate_work_queue::{CertFiles, ChangeRequest, Code, NodeId, Principal, Queue, State};
+use quorate_work_queue::Queue;
+use quorate_work_queue::cluster::{CertFiles, ChangeRequest, NodeId, Principal};
+use quorate_work_queue::errors::Code;
+use quorate_work_queue::jobs::State;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
