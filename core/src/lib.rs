@@ -27,38 +27,30 @@ pub mod runtime;
 #[cfg(feature = "next-level")]
 pub use hooks::next_level;
 pub use hooks::planted;
-#[doc(hidden)]
-pub use host::buckets;
-#[doc(hidden)]
-pub use host::encoding;
 #[cfg(any(feature = "replica", feature = "server"))]
 use host::memory;
-#[doc(hidden)]
-pub use host::random;
 #[cfg(unix)]
 pub use host::signals;
 #[cfg(feature = "supervisor")]
 pub use host::supervisor;
-#[doc(hidden)]
-pub use host::system;
-pub use host::{background, clock, files, output, standalone, trace};
+pub use host::{
+    background, buckets, clock, encoding, files, output, random, standalone, system, trace,
+};
 #[cfg(any(feature = "replica", feature = "server"))]
 use net::connections;
 #[cfg(feature = "kubernetes-base")]
-#[doc(hidden)]
 pub use net::kubernetes;
-#[doc(hidden)]
-pub use net::store;
 #[cfg(feature = "client")]
 use net::tcp;
 #[cfg(feature = "tls")]
 pub use net::tls;
 #[cfg(feature = "client")]
 pub use net::{client, grpc_channel};
-pub use net::{dns, greeting, grpc_status, grpc_timeout, token};
-pub use pure::{codec, error, hash, lease, machine, metrics, table, text, types};
-#[doc(hidden)]
-pub use pure::{json_decoder, legacy, pressure, value};
+pub use net::{dns, greeting, grpc_status, grpc_timeout, store, token};
+pub use pure::{
+    codec, error, hash, json_decoder, lease, legacy, machine, metrics, pressure, table, text,
+    types, value,
+};
 pub use request::{access, budget, key, retry, sequence, service};
 
 pub use error::{Code, Error};
@@ -66,13 +58,11 @@ pub use error::{Code, Error};
 use std::sync::{LockResult, Mutex, MutexGuard, PoisonError};
 
 /// Locks a mutex, even if another thread has panicked while it held the lock.
-#[doc(hidden)]
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     ignore_poison(mutex.lock())
 }
 
 /// Like [`lock`], but for the result of another operation, such as one of an `RwLock` or a `Condvar`.
-#[doc(hidden)]
 pub fn ignore_poison<T>(result: LockResult<T>) -> T {
     result.unwrap_or_else(PoisonError::into_inner)
 }

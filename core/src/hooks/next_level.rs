@@ -40,13 +40,11 @@ pub fn is_running() -> bool {
 }
 
 /// Limits the rows that a migration visits in one log entry on this thread, so that it lasts long enough for simulated faults.
-#[doc(hidden)]
 pub fn limit_migration(rows: usize) {
     MIGRATION_ROWS.set(rows);
 }
 
 /// Returns the limit of [`limit_migration`].
-#[doc(hidden)]
 pub fn migration_rows() -> usize {
     MIGRATION_ROWS.get()
 }

@@ -70,7 +70,6 @@ impl RuntimeMonitor {
     }
 
     /// Whether the monitored runtime has shut down.
-    #[doc(hidden)]
     pub fn has_ended(&self) -> bool {
         self.task.is_finished()
     }

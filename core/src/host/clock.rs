@@ -49,7 +49,6 @@ pub fn use_tokio_time() {
 
 /// Like [`use_tokio_time`], but also sets the wall clock of this thread, in milliseconds since the Unix epoch. A test can then
 /// open recorded data before its retention has ended.
-#[doc(hidden)]
 pub fn use_tokio_time_at(wall_ms: u64) {
     use_tokio_time();
     VIRTUAL.set(VIRTUAL.get().map(|origin| Origin {

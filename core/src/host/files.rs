@@ -29,7 +29,6 @@ pub fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
 }
 
 /// Like [`read`], but invalid UTF-8 is an error.
-#[doc(hidden)]
 pub fn read_strictly(path: &Path, bytes_max: u64) -> Result<String, String> {
     let bytes = read_bytes(path, bytes_max)?;
     encoding::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))

@@ -9,7 +9,6 @@ use tokio::signal::unix::{self, SignalKind, signal};
 
 /// The longest time between the arrivals of one signal at the processes of a service. Service managers such as systemd send it
 /// to one process after the other.
-#[doc(hidden)]
 pub const SPREAD_MAX: Duration = Duration::from_secs(1);
 
 /// Receives SIGTERM, SIGINT, and SIGHUP, which arrives when the terminal closes.

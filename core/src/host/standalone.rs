@@ -58,13 +58,11 @@ pub(crate) const NEEDS_API: Setting = Setting(
      without one, call change() on administration() of a member",
 );
 /// Follows the advice to run `quorate cluster upgrade`.
-#[doc(hidden)]
 pub const OR_UPGRADE: Setting = Setting(
     "",
     ", or set NodeConfig::upgrade_automatically in embedded replicas",
 );
 /// The database of the log.
-#[doc(hidden)]
 pub const STORE: Setting = Setting("QUORATE_STORE", "NodeConfig::store");
 /// The place of scheduled backups.
 #[cfg(feature = "replica")]
@@ -72,12 +70,10 @@ pub(crate) const BACKUP: Setting = Setting("QUORATE_BACKUP", "NodeConfig::backup
 /// The roles of the clients of an API.
 pub(crate) const ROLES_FILE: Setting = Setting("QUORATE_ROLES_FILE", "the roles file");
 /// The remedy if a cluster can never elect a leader again, without which no member can be replaced.
-#[doc(hidden)]
 pub const LOST_MAJORITY: &str = "if a majority of the voters has lost its data, run `quorate cluster unsafe-recover` on a survivor, \
     or `quorate cluster restore` with a backup (see docs/backup.md)";
 /// The memory of a node.
 pub const MEMORY_BYTES: Setting = Setting("QUORATE_MEMORY_BYTES", "NodeConfig::memory_bytes");
 /// The remedy if the database of a queue may be a copy.
-#[doc(hidden)]
 pub const DECLARE_STORE: &str = "run `quorate store declare copy` on this database, or `quorate store declare original` if no \
     other one continues this queue";

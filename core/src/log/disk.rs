@@ -29,7 +29,6 @@ pub trait Disk: Clone + Send + Sync + 'static {
 
     /// Gives a synced file a second name, which must not exist. The name is durable after [`Disk::sync_dir`]. A disk need not
     /// support this.
-    #[doc(hidden)]
     fn link(&self, _name: &str, _second: &str) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -40,7 +39,6 @@ pub trait Disk: Clone + Send + Sync + 'static {
     }
 
     /// Returns the free and the total space of the volume, if it has a limit.
-    #[doc(hidden)]
     fn space(&self) -> Option<crate::replica::Space> {
         None
     }

@@ -10,7 +10,6 @@ use rustix::io::Errno;
 use std::io;
 
 /// The `owner` in [`LogError::InUse`] if this process has the lock.
-#[doc(hidden)]
 pub const THIS_PROCESS: &str = " in this process";
 
 /// Names the user of a directory, and says how to end it.

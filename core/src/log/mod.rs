@@ -33,11 +33,9 @@ mod record;
 mod recovery;
 mod segment;
 #[cfg(any(test, feature = "simulation"))]
-#[doc(hidden)]
 pub mod sim;
 mod snapshot;
 mod sync_watermark;
-#[doc(hidden)]
 pub mod values;
 mod writer;
 
@@ -45,18 +43,14 @@ pub use backup::BackupHeader;
 pub(crate) use backup::{BackupCheck, BackupReader, undecodable};
 pub use disk::{Disk, DiskFile};
 pub use error::LogError;
-#[doc(hidden)]
 pub use error::THIS_PROCESS;
 pub use identity::Identity;
 pub use memory::{MemDisk, MemFile};
 pub(crate) use names::snapshot_index;
-#[doc(hidden)]
 pub use prerelease::reject_prerelease;
 pub(crate) use real::is_shared;
 pub use real::{RealDisk, RealFile};
-#[doc(hidden)]
 pub use segment::SealedSegment;
 pub use snapshot::{SLICE_BYTES_MAX, SnapshotReader, SnapshotWriter};
-#[doc(hidden)]
 pub use writer::LogFiles;
 pub use writer::{Log, LogTail, Recovered, SEGMENT_BYTES, WRITE_BYTES_MAX};

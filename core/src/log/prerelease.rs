@@ -10,7 +10,6 @@ const MAGIC: [u8; 7] = *b"QRTIDNT";
 
 /// Fails with the remedy if a version before 0.1.0 has written the directory. Call it before the directory is opened, because
 /// even the lock changes a file. Other problems of the directory are reported when it is opened.
-#[doc(hidden)]
 pub fn reject_prerelease(dir: &Path) -> Result<(), String> {
     let (identity, mut magic) = (dir.join(IDENTITY), [0; MAGIC.len()]);
     // Opening a FIFO would block.

@@ -237,7 +237,6 @@ impl<M: StateMachine> Node<M> {
     }
 
     /// Returns the machine level that this node has applied, or zero. The cluster may already be at a higher one.
-    #[doc(hidden)]
     pub fn applied_level(&self) -> u16 {
         self.shared.status.borrow().replica.level
     }
@@ -246,7 +245,6 @@ impl<M: StateMachine> Node<M> {
     ///
     /// # Errors
     /// `no_quorum`, `deadline_exceeded` or `over_quota`.
-    #[doc(hidden)]
     pub async fn active_level(&self, timeout: Duration) -> Result<u16, Error> {
         if self.applied_level() >= M::LEVEL {
             return Ok(self.applied_level());
@@ -365,7 +363,6 @@ impl<M: StateMachine> Node<M> {
     ///
     /// # Errors
     /// `storage_full`, or the timeout has ended.
-    #[doc(hidden)]
     pub async fn compact_log(&self, timeout: Duration) -> Result<(), Error> {
         let request = Request::Snapshot(self.shared.status.borrow().replica.applied);
         let deadline = Instant::now() + timeout;

@@ -33,7 +33,6 @@ impl<M: StateMachine> Node<M> {
     }
 
     /// Like [`Node::inspect`], with either kind of log.
-    #[doc(hidden)]
     pub async fn observe<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Group<M>, ClockReading) -> T + Send + 'static,
@@ -43,7 +42,6 @@ impl<M: StateMachine> Node<M> {
     }
 
     /// Whether this node may delete the files that belong to the ID of its cluster. It may not while its store can be a copy.
-    #[doc(hidden)]
     pub async fn is_original(&self) -> bool {
         let read = |engine: &Engine<M>, _: ClockReading| matches!(engine, Engine::Store(it) if it.is_original());
         self.shared.store.is_none() || self.inspect_engine(read).await == Some(true)

@@ -47,12 +47,9 @@ mod upkeep;
 pub use crate::replica::Control;
 pub use config::{Config, StartError, Store};
 pub use driver::Applied;
-#[doc(hidden)]
 pub use embedded::{Call, OpenWork};
 pub use handle::Node;
 pub use host::HostSettings;
-#[doc(hidden)]
 pub use stateful_set::{Pods, StatefulSet};
 pub use status::{NodeState, NodeStatus};
-#[doc(hidden)]
 pub use store::LogStore;

@@ -82,7 +82,6 @@ impl<M: StateMachine> Node<M> {
     ///
     /// # Errors
     /// The content of the disk cannot be used.
-    #[doc(hidden)]
     pub async fn start_on(config: Config, disk: MemDisk) -> Result<Self, StartError> {
         start_on(config, AnyDisk::Memory(disk), TaskTracker::new()).await
     }

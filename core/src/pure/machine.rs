@@ -136,7 +136,6 @@ impl From<Name> for WaitKey {
 }
 
 /// A request that an application has inserted into the database of the log, in its own transaction.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InboxRow {
     /// The ID of the row.
@@ -187,12 +186,10 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// The machine level from which the replica activates the [`Values`] of the state, if its shell can store them. From that
     /// level on, it also stores idempotency keys in their compact form.
-    #[doc(hidden)]
     const VALUES_LEVEL: Option<u16> = None;
 
     /// The machine level from which a snapshot may leave large values in the segments of the log. Versions without that level
     /// cannot read them there.
-    #[doc(hidden)]
     const ADOPTION_LEVEL: Option<u16> = None;
 
     /// Returns the machine level that a command requires. While a lower level is active, the command is rejected before
@@ -243,31 +240,26 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Returns the command, if any, with which the leader responds to the use of its memory and disks. It may also remove other
     /// data than [`StateMachine::release_memory`] does, and must exist at machine level `level`.
-    #[doc(hidden)]
     fn relieve(&self, time: LogTime, _level: u16, pressure: Pressure) -> Option<Self::Command> {
         pressure.is_low().then(|| self.release_memory(time))?
     }
 
     /// Returns the part of [`StateMachine::memory_bytes`] that goes away without an operator at this machine level.
-    #[doc(hidden)]
     fn transient_bytes(&self, _level: u16) -> u64 {
         0
     }
 
     /// Returns the memory that accepted work needs to end, in addition to [`StateMachine::memory_bytes`]. New data cannot use it.
-    #[doc(hidden)]
     fn reserved_bytes(&self) -> u64 {
         0
     }
 
     /// Whether a command of the kind [`Growth::Continues`] adds only transient data, and brings accepted work closer to its end.
-    #[doc(hidden)]
     fn advances_work(&self, _: &Self::Command) -> bool {
         false
     }
 
     /// Sets the reason why this replica, if it leads, starts no work. Only queries and metrics may depend on it.
-    #[doc(hidden)]
     fn set_shortage(&mut self, _: Option<Shortage>) {}
 
     /// Returns the empty state.
@@ -385,67 +377,56 @@ pub trait StateMachine: Sized + Send + 'static {
     fn digest(&self, level: u16) -> u64;
 
     /// Returns the values of a state machine that has a [`StateMachine::VALUES_LEVEL`].
-    #[doc(hidden)]
     fn values(&self) -> Option<&Values> {
         None
     }
 
     /// Like [`StateMachine::values`], for a change.
-    #[doc(hidden)]
     fn values_mut(&mut self) -> Option<&mut Values> {
         None
     }
 
     /// Returns the size of the stored values to which the rows refer, in bytes. Like [`StateMachine::memory_bytes`], it is an
     /// estimate.
-    #[doc(hidden)]
     fn stored_bytes(&self) -> u64 {
         0
     }
 
     /// Visits exactly the fields of a reply that [`Values::show`] has produced, always in the same order.
-    #[doc(hidden)]
     fn reply_fields(_: &mut Self::Reply, _visit: &mut impl FnMut(Field<'_>)) {}
 
     /// Like [`StateMachine::reply_fields`], for an answer.
-    #[doc(hidden)]
     fn answer_fields(_: &mut Self::Answer, _visit: &mut impl FnMut(Field<'_>)) {}
 
     /// Removes the leases that lack a value from a reply, and returns the command that would end them. `lacks` has an element for
     /// each of the [`StateMachine::reply_fields`].
-    #[doc(hidden)]
     fn withhold(_: &mut Self::Reply, _lacks: &[Option<Lack>]) -> Option<Self::Command> {
         None
     }
 
     /// Makes an answer show its lost values, whose fields are empty, or returns the error that replaces it. `is_lost` has an
     /// element for each of the [`StateMachine::answer_fields`].
-    #[doc(hidden)]
     fn mark_lost(_: &mut Self::Answer, _is_lost: &[bool]) -> Result<(), Error> {
         Ok(())
     }
 
     /// Names the objects that have a value among these addresses, for operators. It reads all rows.
-    #[doc(hidden)]
     fn owners_of(&self, _: &Ranges) -> Vec<String> {
         Vec::new()
     }
 
     /// Whether the reply to a command can permit the deletion of files that belong to the ID of the cluster. A copy of a store
     /// rejects such a command before it is logged.
-    #[doc(hidden)]
     fn deletes_files(_: &Self::Command) -> bool {
         false
     }
 
     /// Returns the checked command of a row at this machine level. Only the leader calls this.
-    #[doc(hidden)]
     fn command_of_row(_: &InboxRow, _level: u16) -> Result<Self::Command, Error> {
         Err(Error::unimplemented("a request through the database"))
     }
 
     /// Replaces [`StateMachine::snapshot_slice`] while the values are active. The slice stays empty if the snapshot is complete.
-    #[doc(hidden)]
     fn snapshot_fill(&mut self, slice: &mut Slice) {
         slice.rows = self.snapshot_slice(slice.bytes_max).unwrap_or_default();
     }
@@ -488,12 +469,10 @@ pub trait LeaderState<M: StateMachine>: Send + 'static {
     fn query_received(&mut self, _now: MonoInstant) {}
 
     /// Records that a retry receives another copy of a reply, and removes the leases from it that were withdrawn.
-    #[doc(hidden)]
     fn reply_repeated(&mut self, _machine: &M, _reply: &mut M::Reply) {}
 
     /// Receives the command of [`StateMachine::withhold`] for one copy of a reply in this term. Returns the part of it for the
     /// leases that no other copy can deliver, which are then *withdrawn*.
-    #[doc(hidden)]
     fn withdraw(&mut self, _machine: &M, _command: M::Command) -> Option<M::Command> {
         None
     }

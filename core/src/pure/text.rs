@@ -26,7 +26,6 @@ pub fn printable(text: &str) -> String {
 }
 
 /// Returns a word as a POSIX shell needs it.
-#[doc(hidden)]
 pub fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -37,7 +36,6 @@ pub fn shell_word(word: &str) -> String {
 }
 
 /// Replaces the line ends CRLF and CR by LF.
-#[doc(hidden)]
 pub fn with_line_feeds(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }

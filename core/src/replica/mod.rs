@@ -38,13 +38,11 @@ mod pods;
 mod replica;
 mod request;
 #[cfg(any(test, feature = "simulation"))]
-#[doc(hidden)]
 pub mod sim;
 mod snapshots;
 mod starvation;
 mod status;
 mod step;
-#[doc(hidden)]
 pub mod store;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -58,17 +56,14 @@ pub use change::Change;
 pub use config::{Boot, Config};
 pub(crate) use election::ELECTION_TIMEOUT;
 pub use election::TICK;
-#[doc(hidden)]
 pub use engine::Engine;
 pub use followers::Progress;
 pub use group::{Control, KEY_KEPT_MS, RestoredState, STREAM_IDLE_MS, SnapshotRestore};
-#[doc(hidden)]
 pub use group::{Group, Medium, Space, SpaceReport, Unloaded, Withheld};
 pub(crate) use group::{LEVEL_FIRST, LogTimeOffset};
 pub use input::{Input, PeerReport};
 pub use members::{Bug as MembersBug, Member, Members, Role};
 pub use output::{HardState, LogEntry, LogWrite, Output, SnapshotJob, SnapshotMeta, Status};
-#[doc(hidden)]
 pub use pods::Bug as PodsBug;
 pub(crate) use pods::is_surplus;
 pub use replica::Replica;

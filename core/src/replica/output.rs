@@ -48,7 +48,6 @@ pub struct SnapshotMeta {
     /// The machine level of the contents, or zero if it was not recorded.
     pub level: u16,
     #[cfg(feature = "next-level")]
-    #[doc(hidden)]
     pub added: crate::next_level::Added,
 }
 

@@ -47,7 +47,6 @@ impl Member {
 
 impl<M: StateMachine> Replica<M> {
     /// Returns the change that this replica should begin now, if it leads. `waiting` are the nodes that wait to be admitted.
-    #[doc(hidden)]
     pub fn next_change(
         &self,
         now: ClockReading,

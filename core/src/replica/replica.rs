@@ -248,19 +248,16 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns the part of the replica that does not depend on Raft.
-    #[doc(hidden)]
     pub fn group(&self) -> &Group<M> {
         &self.group
     }
 
     /// Like [`Replica::group`], for the shell's work on values.
-    #[doc(hidden)]
     pub fn group_mut(&mut self) -> &mut Group<M> {
         &mut self.group
     }
 
     /// Records the space of this node or of another member.
-    #[doc(hidden)]
     pub fn report_space(&mut self, node: NodeId, report: SpaceReport) {
         if self.newest_members.get(node).is_some() {
             self.group.report_space(node, report);

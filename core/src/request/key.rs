@@ -10,7 +10,6 @@ use tonic::metadata::MetadataMap;
 /// The header or metadata with a key that the caller has chosen.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The header or metadata with the seconds for which the caller needs its idempotency key.
-#[doc(hidden)]
 pub const IDEMPOTENCY_KEY_TTL: &str = "idempotency-key-ttl";
 /// The metadata with the hash of a request that has an idempotency key, in hexadecimal. The first server that receives
 /// the request computes it. Later servers reuse it, because a sidecar may change the request before it forwards it.
@@ -23,7 +22,6 @@ pub const STREAM_KEY: &str = "quorate-stream";
 pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
 /// The times for which a cluster can store an idempotency key, in seconds. The last one is that of a plain key.
-#[doc(hidden)]
 pub const KEY_LIFETIMES_S: [u64; 3] = [60, 600, 3600];
 
 /// A key with a shorter lifetime has this number plus the index of its lifetime in the first 64 bits of its request's hash.
@@ -83,7 +81,6 @@ fn scoped(principal: &Principal, route: &str, key: &str) -> Result<u128, Error> 
 ///
 /// # Errors
 /// It is not a number of seconds for which a cluster can store a key.
-#[doc(hidden)]
 pub fn ttl_seconds(text: &str) -> Result<u64, Error> {
     let [.., max] = KEY_LIFETIMES_S;
     let seconds = text.parse().ok().filter(|it| (1..=max).contains(it));
@@ -111,7 +108,6 @@ impl OpKey {
     /// Declares that the caller needs an idempotency key only for this long, so that the cluster may free it earlier. Use it only
     /// from [`StateMachine::VALUES_LEVEL`](crate::machine::StateMachine::VALUES_LEVEL) on. Before that, the cluster would take
     /// a retry without the declaration for another request.
-    #[doc(hidden)]
     #[must_use]
     pub fn needed_for(self, seconds: u64) -> Self {
         let shorter = &KEY_LIFETIMES_S[..KEY_LIFETIMES_S.len() - 1];

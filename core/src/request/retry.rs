@@ -70,7 +70,6 @@ impl Backoff {
 }
 
 /// Whether a request was not executed because a queue, the memory or a disk is full, so that its caller can wait for room.
-#[doc(hidden)]
 pub fn lacks_room(error: &Error) -> bool {
     matches!(error.code, Code::OverQuota | Code::StorageFull) && error.retryable()
 }

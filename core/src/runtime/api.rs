@@ -241,7 +241,6 @@ pub fn openapi_json<S: Clone + Send + Sync + 'static>(
 
 /// Declares the header `Idempotency-Key`, and the `related` ones, for each operation that is no `GET`. `except` has the IDs of
 /// those for which no response is stored.
-#[doc(hidden)]
 pub fn declare_idempotency_key(document: &mut OpenApi, related: &[Parameter], except: &[&str]) {
     let schema = ObjectBuilder::new()
         .schema_type(Type::String)

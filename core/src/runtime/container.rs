@@ -99,7 +99,6 @@ pub struct StartContext {
 
 impl StartContext {
     /// Whether the container belongs to `quorate dev`.
-    #[doc(hidden)]
     pub fn is_dev(&self) -> bool {
         ProcessRole::named(self.role) == ProcessRole::Dev
     }
@@ -145,7 +144,6 @@ pub async fn run<F: Future<Output = Result<StartedService, Failure>>>(
 }
 
 /// Like [`run`]. It cancels `serving` when the API first accepts requests, which is later than the service reports that it is ready.
-#[doc(hidden)]
 pub async fn run_and_notify<F: Future<Output = Result<StartedService, Failure>>>(
     spec: ContainerSpec,
     settings: Settings,

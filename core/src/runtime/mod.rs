@@ -38,10 +38,8 @@ mod container;
 pub mod dashboard;
 mod decode;
 #[cfg(feature = "replica")]
-#[doc(hidden)]
 pub mod embedded;
 mod exit;
-#[doc(hidden)]
 pub mod help;
 pub mod info;
 mod listener;
@@ -71,14 +69,12 @@ use ops::{health, metrics, recorder, request_metrics};
 
 pub use self::metrics::Metrics;
 pub use crate::service::ClusterInfo;
-#[doc(hidden)]
 pub use container::run_and_notify;
 pub use container::{ContainerSpec, StartContext, StartedService, run};
 #[cfg(feature = "replica")]
 pub use embedded::{ApiAddresses, ApiConfig};
 pub use exit::{Exit, Failure};
 pub use listen::BindPolicy;
-#[doc(hidden)]
 pub use process_role::ProcessRole;
 pub use program::{Program, Role, Start, block_on};
 pub use settings::{Pattern, Settings};

@@ -1,7 +1,6 @@
 //! The role of a process, such as server or sidecar. This is not an access role.
 
 /// The role of a process. The released structs and the APIs carry its [name](Self::name).
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessRole {
     /// A server.

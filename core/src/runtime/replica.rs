@@ -31,7 +31,6 @@ impl StartContext {
     }
 
     /// Adds the metrics of a replica to those of the container.
-    #[doc(hidden)]
     pub fn measure<M: StateMachine, F: Future<Output = Scrape> + Send + 'static>(
         &self,
         node: &Node<M>,
@@ -49,7 +48,6 @@ impl StartContext {
     ///
     /// # Errors
     /// The settings contradict each other.
-    #[doc(hidden)]
     pub fn replica_or_store(&self) -> Result<Config, Failure> {
         let settings = &self.settings;
         let Some(url) = &settings.store else {

@@ -30,7 +30,6 @@ pub(super) struct Reports {
     pub(super) processes_left: i32,
 }
 
-#[doc(hidden)]
 impl Supervised {
     /// Starts a command that [`Helper::command`](super::Helper::command) has prepared as an attached one.
     ///

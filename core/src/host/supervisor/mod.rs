@@ -29,17 +29,13 @@
 //! needs that gets the input and the signals of this process.
 
 mod attached;
-#[doc(hidden)]
 pub mod container;
 mod control_group;
 mod inbox;
-#[doc(hidden)]
 pub mod pool;
 mod process;
-#[doc(hidden)]
 pub mod script;
 
-#[doc(hidden)]
 pub use process::run_if_supervisor_beside_threads;
 pub use process::{main, run_if_supervisor};
 
@@ -176,7 +172,6 @@ impl Helper {
     }
 
     /// Like [`Helper::command`], for a command that may create a container.
-    #[doc(hidden)]
     pub fn command_in(
         &self,
         container: Option<&Container>,
@@ -265,7 +260,6 @@ impl Supervised {
     }
 
     /// Starts a command that [`Helper::command_in`] has prepared for the same container.
-    #[doc(hidden)]
     pub async fn start_in(
         container: Option<Container>,
         command: tokio::process::Command,
@@ -399,26 +393,22 @@ impl Supervised {
 
     /// Whether SIGTERM, SIGINT or SIGHUP was sent to all processes, so that the exit of the command says nothing about its
     /// work. Call it after [`Supervised::wait`].
-    #[doc(hidden)]
     pub fn was_signaled(&self) -> bool {
         self.was_signaled
     }
 
     /// Returns a function that checks whether the supervisor has received such a signal, or returns `None` after its end.
-    #[doc(hidden)]
     pub fn signal_check(&self) -> impl Fn() -> Option<bool> + Send + Sync + use<> {
         let process = self.pid;
         move || is_end_pending(Some(process?))
     }
 
     /// Returns how the container has ended. Call it after [`Supervised::wait`].
-    #[doc(hidden)]
     pub fn container_end(&self) -> Option<ContainerEnd> {
         self.container_end
     }
 
     /// Returns the process ID of the supervisor, from which all processes of the command descend.
-    #[doc(hidden)]
     pub fn id(&self) -> Option<u32> {
         self.supervisor.id()
     }

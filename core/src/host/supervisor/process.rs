@@ -47,7 +47,6 @@ pub fn run_if_supervisor() -> Option<ExitCode> {
 ///
 /// A signal that one of those threads accepts would end the supervisor. The program therefore replaces itself once more with all
 /// signals blocked, which each new thread inherits.
-#[doc(hidden)]
 pub fn run_if_supervisor_beside_threads() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     let first = args.next()?;

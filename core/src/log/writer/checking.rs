@@ -11,7 +11,6 @@ use crate::log::{Disk, files, names, segment, sync_watermark};
 use std::sync::{Arc, Mutex};
 
 /// The files of an open log, and their known damage. Clones share them.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct LogFiles(Arc<Mutex<State>>);
 
@@ -97,7 +96,6 @@ impl LogFiles {
 
 impl<D: Disk> Log<D> {
     /// Returns the handle with which another thread checks the files.
-    #[doc(hidden)]
     pub fn files(&self) -> LogFiles {
         self.publish_segments();
         self.files.clone()

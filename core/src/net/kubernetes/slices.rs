@@ -59,7 +59,6 @@ pub struct Conditions {
 
 impl Endpoint {
     /// Returns the name by which the slices of both address families list it.
-    #[doc(hidden)]
     pub fn name(&self) -> Option<&str> {
         let pod = self.target.as_ref().map(|it| it.name.as_str());
         pod.or(self.hostname.as_deref())

@@ -76,7 +76,6 @@ pub fn hosts(cert: &str) -> Result<BTreeSet<String>, TlsError> {
 }
 
 /// Whether this PEM text is no certificate, or one with less than a third of its validity left.
-#[doc(hidden)]
 pub fn is_due(cert: &str) -> bool {
     let cert = CertificateDer::from_pem_slice(cert.as_bytes()).ok();
     cert.and_then(|it| super::files::Validity::of(&it))

@@ -22,7 +22,6 @@ pub mod upstream;
 
 pub use files::{CertFiles, Validity};
 pub use name::PeerName;
-#[doc(hidden)]
 pub use provider::provider;
 
 /// The reason why a certificate, a key or a connection was rejected. The text contains the remedy.

@@ -17,16 +17,12 @@ mod survivor;
 mod take;
 
 pub use crate::log::BackupHeader;
-#[doc(hidden)]
 pub use bucket::{Bucket, BucketLocation, NameFilter, enable_buckets};
-#[doc(hidden)]
 pub use directory::Content;
 pub use file::save;
-#[doc(hidden)]
 pub use read::Backup;
 pub use restore::{NewCluster, RestoreError, header, restore, verify};
 pub use schedule::Schedule;
-#[doc(hidden)]
 pub use survivor::Bug as RecoveryBug;
 pub use survivor::Survivor;
 

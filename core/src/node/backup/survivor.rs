@@ -114,7 +114,6 @@ impl<M: StateMachine> Survivor<M> {
     ///
     /// # Errors
     /// The error names the files and the jobs.
-    #[doc(hidden)]
     pub fn check_intact(&self) -> Result<(), RestoreError> {
         let machine = self.state.machine();
         if self.lacking.is_empty() || machine.owners_of(&self.lacking).is_empty() {
@@ -132,7 +131,6 @@ impl<M: StateMachine> Survivor<M> {
     ///
     /// # Errors
     /// The errors of [`Survivor::open`] for that directory, it belongs to another cluster, or the disk is full or fails.
-    #[doc(hidden)]
     pub fn repair_from(&mut self, dir: &Path) -> Result<(), RestoreError> {
         // An entry that another leader has replaced would put other bytes at the same addresses.
         let other = Self::open_with(dir, false)?;
@@ -178,7 +176,6 @@ impl<M: StateMachine> Survivor<M> {
     ///
     /// # Errors
     /// The other errors of that function.
-    #[doc(hidden)]
     pub fn recover_with_damage(self) -> Result<(NewCluster, PathBuf), RestoreError> {
         check_clock(self.time)?;
         let (staged, old) = (

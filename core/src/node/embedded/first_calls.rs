@@ -39,7 +39,6 @@ pub(in crate::node) async fn record_first_readiness<M: StateMachine>(shared: Arc
 
 impl<M: StateMachine> Node<M> {
     /// Waits until the timeout of a call should begin.
-    #[doc(hidden)]
     pub async fn wait_for_start(&self, call: Call) {
         while self.is_starting(call) {
             let started = async {

@@ -45,7 +45,6 @@ enum Peer {
 
 impl<M: StateMachine> Node<M> {
     /// Like [`Node::shutdown`], after a limited stay for the work of other processes. Call it when this process has ended its own.
-    #[doc(hidden)]
     pub async fn leave(&self, open_work: fn(&M) -> OpenWork) {
         self.shared.embedding.leaving.cancel();
         // The announcement comes before the question, so of two nodes that stop together, at least one sees the other.

@@ -37,7 +37,6 @@ impl<M: StateMachine> Node<M> {
     ///
     /// # Errors
     /// Those of [`Node::start`], or the store cannot be used.
-    #[doc(hidden)]
     pub async fn start_in_store(
         config: Config,
         store: Arc<dyn LogStore>,

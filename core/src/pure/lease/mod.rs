@@ -17,7 +17,6 @@
 
 mod client;
 mod clock;
-#[doc(hidden)]
 pub mod record;
 mod timers;
 

@@ -8,7 +8,6 @@
 pub mod catalog;
 mod distribution;
 pub mod exposition;
-#[doc(hidden)]
 pub mod roster;
 mod scrape;
 

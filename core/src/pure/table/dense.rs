@@ -188,7 +188,6 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
     }
 
     /// Returns the approximate memory of the table in bytes, without the allocations of its rows.
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> u64 {
         (self.capacity * size_of::<V>() + self.pages.numbers.len() * PAGE_MEMORY) as u64
     }

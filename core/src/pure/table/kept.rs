@@ -40,7 +40,6 @@ impl Slices {
 impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
     /// Like [`DenseTable::snapshot_rows`], but may keep slices. `put` adds a row to the slice. `table` must differ between all
     /// tables of a state. Returns whether the rows of the next table may follow in this slice.
-    #[doc(hidden)]
     pub fn snapshot_fill(
         &mut self,
         table: u8,

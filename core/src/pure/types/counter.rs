@@ -17,7 +17,6 @@ pub(crate) fn numbers_in(ms: u64) -> u64 {
 
 impl FencingToken {
     /// Returns the value at which a counter starts at this time.
-    #[doc(hidden)]
     pub fn at(time: LogTime) -> Self {
         Self(numbers_in(time.0).clamp(1, COUNTER_BEGIN_MAX))
     }

@@ -3,7 +3,6 @@
 mod hints;
 mod page;
 
-#[doc(hidden)]
 pub use hints::usage_hints;
 
 use super::StartedService;

@@ -6,7 +6,6 @@
 
 mod chart;
 mod format;
-#[doc(hidden)]
 pub mod prefix;
 mod session;
 mod site;

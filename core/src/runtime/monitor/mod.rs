@@ -9,7 +9,6 @@ mod events;
 mod history;
 #[cfg(feature = "replica")]
 mod log_time;
-#[doc(hidden)]
 pub mod recording;
 mod rest;
 

@@ -15,7 +15,6 @@ impl Settings {
     ///
     /// # Errors
     /// Their file cannot be used.
-    #[doc(hidden)]
     pub fn context_names() -> Result<Vec<String>, Failure> {
         let file = with_environment(|it| ContextsFile::read(it).map_err(|problem| vec![problem]));
         Ok(file?.names())
@@ -25,7 +24,6 @@ impl Settings {
     ///
     /// # Errors
     /// The context is missing or invalid.
-    #[doc(hidden)]
     pub fn of_context(pattern: Pattern, name: &str) -> Result<Self, Failure> {
         let flags = FlagValues::from([("context", name.to_owned())]);
         with_environment(|variables| {
@@ -35,13 +33,11 @@ impl Settings {
     }
 
     /// Returns the context of kubectl, if the context names one.
-    #[doc(hidden)]
     pub fn kube_context(&self) -> Option<&str> {
         self.entry.as_ref()?.kube_context.as_deref()
     }
 
     /// Returns a variable for the bucket in `blobs`, also if the process has selected another context.
-    #[doc(hidden)]
     pub fn blobs_variable(&self, name: &str) -> Option<String> {
         let url = self.blobs.as_ref().map_or("", |it| &it.0);
         buckets::variable_in(self.context_bucket(), url, name)
@@ -52,7 +48,6 @@ impl Settings {
     }
 
     /// Returns the name of the context that these flags and the environment select, without reading the contexts file.
-    #[doc(hidden)]
     pub fn selected_context(flags: &FlagValues) -> Option<String> {
         let name = with_environment(|variables| {
             let mut problems = Vec::new();
@@ -66,7 +61,6 @@ impl Settings {
     }
 
     /// Returns the words by which advice names a setting if a context is selected, unless its variable still has an effect.
-    #[doc(hidden)]
     pub fn name_in_context(setting: &str) -> Option<String> {
         let is_replaced = SETTINGS.iter().any(|(name, _)| *name == setting);
         is_replaced.then(|| format!("the context's `{setting}`"))

@@ -46,7 +46,6 @@ pub(super) type Given = BTreeMap<&'static str, (String, Origin)>;
 
 impl Settings {
     /// Returns the memory of this process in bytes: the setting, the limit of its container, or the memory of the host.
-    #[doc(hidden)]
     pub fn available_memory(&self) -> u64 {
         crate::memory::available(self.memory_bytes)
     }
@@ -68,7 +67,6 @@ impl Settings {
     ///
     /// # Errors
     /// Also if a flag names a context.
-    #[doc(hidden)]
     pub fn load_without_context(pattern: Pattern, flags: &FlagValues) -> Result<Self, Failure> {
         with_environment(|variables| {
             let mut problems = Vec::new();
@@ -219,7 +217,6 @@ pub(super) fn collect(
 ///
 /// # Errors
 /// A path exists whose name includes the line end. It may contain data, which the path without the line end would not have.
-#[doc(hidden)]
 pub fn without_line_end(value: &str) -> Result<String, String> {
     let trimmed = value.trim_end_matches(LINE_ENDS);
     let path = value.strip_prefix("file://").unwrap_or(value);

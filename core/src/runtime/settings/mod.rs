@@ -20,12 +20,9 @@ mod values;
 
 pub use flags::{AdaptFlags, ClientFlags, FlagValues, Flags, RunFlags, ServeFlags, WorkFlags};
 pub use load::Origin;
-#[doc(hidden)]
 pub use load::without_line_end;
 pub use table::{DEFINITIONS, Definition, Fallback, Settings};
-#[doc(hidden)]
 pub use topic::Topic;
-#[doc(hidden)]
 pub use tunnel::{Release, Tunnel};
 pub use values::{
     Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,

@@ -58,19 +58,16 @@ pub struct Tunnel {
 
 impl Settings {
     /// Returns the release that `servers` names, until a tunnel replaces it.
-    #[doc(hidden)]
     pub fn release(&self) -> Option<Release> {
         Release::parse(self.servers.0.first()?)
     }
 
     /// Whether these settings lead through a tunnel.
-    #[doc(hidden)]
     pub fn has_tunnel(&self) -> bool {
         self.tunnel.is_some()
     }
 
     /// Returns one of `servers` as messages name it. The address of a tunnel is useless to a reader, so its release replaces it.
-    #[doc(hidden)]
     pub fn server_name(&self, server: &str) -> String {
         match &self.tunnel {
             Some(tunnel) if tunnel.url == server => tunnel.release.to_string(),
@@ -79,7 +76,6 @@ impl Settings {
     }
 
     /// Makes all clients with these settings connect through a tunnel.
-    #[doc(hidden)]
     pub fn use_tunnel(&mut self, tunnel: Tunnel) {
         self.servers.0 = vec![tunnel.url.clone()];
         self.tunnel = Some(Box::new(tunnel));

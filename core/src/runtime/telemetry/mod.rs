@@ -79,7 +79,6 @@ pub fn init(settings: &Settings, destination: Destination, service: &str) -> Res
 
 /// Returns the problems of these `OTEL_*` variables, without starting an export.
 #[cfg(feature = "otlp")]
-#[doc(hidden)]
 pub fn problems(lookup: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
     let variables = variables::Variables::new(lookup);
     let error = config::Config::read(&variables).err();
