@@ -1,7 +1,9 @@
 //! The async runtimes of commands.
 
 use crate::errors::{Exit, Failure, Outcome};
-use quorate_core::runtime::{self, ClusterInfo, ContainerSpec, Pattern, Settings, Shutdown, ops};
+use quorate_core::runtime::{
+    self, ClusterInfo, ContainerSpec, Pattern, ProcessRole, Settings, Shutdown, ops,
+};
 use quorate_work_queue::server::VERSION;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
@@ -45,7 +47,7 @@ impl Readiness {
         settings: &Settings,
         shutdown: &Shutdown,
     ) -> Self {
-        let spec = ContainerSpec::new(Pattern::WorkQueue, role, VERSION);
+        let spec = ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Other(role), VERSION);
         ops::serve_worker(spec, settings, self.0.subscribe(), shutdown.token());
         self
     }

@@ -5,6 +5,7 @@ use crate::container::door::{By, Door, Grpc};
 use crate::container::http::Http;
 use futures::StreamExt as _;
 use quorate_core::node::{Config, Node};
+use quorate_core::runtime::ProcessRole;
 use quorate_core::types::Name;
 use quorate_leader_election::api::Api;
 use quorate_leader_election::machine::{Command, Renewal, SessionId, Settings, limits};
@@ -34,7 +35,12 @@ async fn an_election_over_the_limit_is_rejected_and_the_others_continue() {
     let filled: Vec<_> = filling.collect().await;
     assert!(filled.iter().all(Result::is_ok));
 
-    let api = Api::new(Arc::new(node), "dev", None, CancellationToken::new());
+    let api = Api::new(
+        Arc::new(node),
+        ProcessRole::Dev,
+        None,
+        CancellationToken::new(),
+    );
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let router = api.router().unwrap();

@@ -8,6 +8,7 @@ use http::Request;
 use http_body_util::BodyExt as _;
 use quorate_core::error::{Code, Error};
 use quorate_core::node::Node;
+use quorate_core::runtime::ProcessRole;
 use quorate_core::types::Name;
 use quorate_leader_election::api::Api;
 use quorate_leader_election::machine::{Answer, ChangeKind, Command, Query, Renewal, Renewed};
@@ -201,7 +202,7 @@ async fn an_executed_request_without_a_result_has_an_unknown_outcome() {
         failing_reads: AtomicU32::new(3),
         rejects_leave: None,
     });
-    let api = Api::new(service, "serve", None, CancellationToken::new());
+    let api = Api::new(service, ProcessRole::Serve, None, CancellationToken::new());
     let put = async |path: &str, body: &'static str| -> Value {
         let request = Request::put(path).header("content-type", "application/json");
         let request = request.body(Body::from(body)).unwrap();

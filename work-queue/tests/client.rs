@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use quorate_core::error::{Code, Kind};
+use quorate_core::runtime::ProcessRole;
 use quorate_queue_contract::fake::{FakeQueue, Stalls};
 use quorate_work_queue::api::Api;
 use quorate_work_queue::machine::{BatchId, ChildView, Command, Completion, Settlement, State};
@@ -68,7 +69,7 @@ impl Server {
         };
         let api = Api::new(
             Arc::new(fake.clone()),
-            "serve",
+            ProcessRole::Serve,
             "0",
             CancellationToken::new(),
         );

@@ -3,6 +3,7 @@
 use crate::container::http::Http;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_core::runtime::ProcessRole;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use quorate_work_queue::api::Api;
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 pub(crate) async fn serve(drain: CancellationToken) -> (Queue, SocketAddr) {
     let node = Queue::in_memory().await.unwrap();
-    let api = Api::new(node.service(), "serve", "0", drain);
+    let api = Api::new(node.service(), ProcessRole::Serve, "0", drain);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, api.router().unwrap()).into_future());

@@ -2,6 +2,7 @@
 
 use crate::container::Container;
 use crate::library::double;
+use quorate_core::runtime::ProcessRole;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use quorate_work_queue::api::Api;
@@ -19,7 +20,12 @@ use std::time::Duration;
 
 /// Serves the API of a replica, and returns its URL.
 pub(crate) async fn serve(node: &Queue) -> String {
-    let api = Api::new(node.service(), "serve", "0", CancellationToken::new());
+    let api = Api::new(
+        node.service(),
+        ProcessRole::Serve,
+        "0",
+        CancellationToken::new(),
+    );
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(axum::serve(listener, api.router().unwrap()).into_future());

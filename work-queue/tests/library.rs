@@ -2,6 +2,7 @@
 
 use futures::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusBuilder;
+use quorate_core::runtime::ProcessRole;
 use quorate_work_queue::errors::{Code, Kind};
 use quorate_work_queue::files::Blobs;
 use quorate_work_queue::jobs::JobFailed;
@@ -15,7 +16,12 @@ use std::time::Duration;
 /// retry fails the test.
 pub(crate) async fn both<T: PartialEq + std::fmt::Debug>(scenario: impl AsyncFn(Queue) -> T) -> T {
     let node = Queue::in_memory().await.unwrap();
-    let api = Api::new(node.service(), "serve", "0", CancellationToken::new());
+    let api = Api::new(
+        node.service(),
+        ProcessRole::Serve,
+        "0",
+        CancellationToken::new(),
+    );
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let remote = Queue::connect(&listener.local_addr().unwrap().to_string()).unwrap();
     tokio::spawn(axum::serve(listener, api.router().unwrap()).into_future());

@@ -25,7 +25,9 @@ use http::{HeaderMap, StatusCode};
 use probe::{Probe, Purpose};
 use quorate_core::lock;
 use quorate_core::metrics::{Format, Scrape};
-use quorate_core::runtime::{ClusterInfo, ContainerSpec, Pattern, Settings, Shutdown, ops};
+use quorate_core::runtime::{
+    ClusterInfo, ContainerSpec, Pattern, ProcessRole, Settings, Shutdown, ops,
+};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -97,7 +99,11 @@ impl Adapters {
         settings: &Settings,
         shutdown: &Shutdown,
     ) -> Outcome {
-        let spec = ContainerSpec::new(Pattern::Adapter, role, env!("CARGO_PKG_VERSION"));
+        let spec = ContainerSpec::new(
+            Pattern::Adapter,
+            ProcessRole::Other(role),
+            env!("CARGO_PKG_VERSION"),
+        );
         let (sender, status) = watch::channel(ClusterInfo {
             ready: true,
             ..ClusterInfo::default()

@@ -94,7 +94,7 @@ async fn container(pattern: Pattern, settings: Settings, shutdown: Shutdown) -> 
     let program = pattern.program();
     let spec = ContainerSpec {
         bind_policy: BindPolicy::Warn,
-        ..program.spec(ProcessRole::Dev.name())
+        ..program.spec(ProcessRole::Dev)
     };
     let serving = CancellationToken::new();
     let exit = run_and_notify(

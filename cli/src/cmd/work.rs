@@ -11,7 +11,9 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::WorkFlags;
-use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, ops, telemetry};
+use quorate_core::runtime::{
+    ContainerSpec, Pattern, ProcessRole, Settings, Shutdown, ops, telemetry,
+};
 use quorate_core::types::Name;
 use quorate_runner::agent::{
     self, DisplayMode, Images, JobExecutor, Secrets, StartError, StdoutUse, User, supervisor,
@@ -234,7 +236,11 @@ impl WorkerOptions {
             config.set_secrets(secrets);
             let logs = Logs::new(config.slots);
             let adapters = start_adapters(settings, &mut config, &logs).await?;
-            let spec = adapters.attach(ContainerSpec::new(Pattern::WorkQueue, "work", VERSION));
+            let spec = adapters.attach(ContainerSpec::new(
+                Pattern::WorkQueue,
+                ProcessRole::Other("work"),
+                VERSION,
+            ));
             ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
             let report = agent(&queue, config, shutdown.token())
                 .await

@@ -49,8 +49,8 @@ const ALWAYS_SERVED: &[&str] = &[
 pub struct ContainerSpec {
     /// The pattern.
     pub pattern: Pattern,
-    /// `serve`, `sidecar`, `work` or `dev`.
-    pub role: &'static str,
+    /// The role of the process.
+    pub role: ProcessRole,
     /// The version of the build.
     pub version: &'static str,
     /// The reaction to a listener that violates the bind rules, which `listen.rs` describes.
@@ -65,7 +65,7 @@ pub struct ContainerSpec {
 
 impl ContainerSpec {
     /// Returns the specification of a container that binds the addresses in its settings and enforces the bind rules.
-    pub fn new(pattern: Pattern, role: &'static str, version: &'static str) -> Self {
+    pub fn new(pattern: Pattern, role: ProcessRole, version: &'static str) -> Self {
         Self {
             pattern,
             role,
@@ -81,8 +81,8 @@ impl ContainerSpec {
 /// The input for the start of a service.
 #[derive(Clone, Debug)]
 pub struct StartContext {
-    /// `serve`, `sidecar` or `dev`.
-    pub role: &'static str,
+    /// The role of the process.
+    pub role: ProcessRole,
     /// The settings.
     pub settings: Arc<Settings>,
     /// The address of the API listener.
@@ -100,7 +100,7 @@ pub struct StartContext {
 impl StartContext {
     /// Whether the container belongs to `quorate dev`.
     pub fn is_dev(&self) -> bool {
-        ProcessRole::named(self.role) == ProcessRole::Dev
+        self.role == ProcessRole::Dev
     }
 }
 
@@ -210,7 +210,7 @@ impl Container {
         settings: Arc<Settings>,
         health_routes: Router,
     ) -> Result<Self, Failure> {
-        let is_embedded = ProcessRole::named(spec.role) == ProcessRole::Embedded;
+        let is_embedded = spec.role == ProcessRole::Embedded;
         if !is_embedded {
             raise_fd_limit();
         }
@@ -263,7 +263,7 @@ impl Container {
         if let Some(listener) = ops_listener {
             container.serve_ops(listener, spec.ops_routes)?;
         }
-        tracing::info!(pattern = %spec.pattern, role = spec.role, version = spec.version, %api, %ops, "listening");
+        tracing::info!(pattern = %spec.pattern, role = spec.role.name(), version = spec.version, %api, %ops, "listening");
         Ok(container)
     }
 

@@ -130,7 +130,7 @@ impl Common {
         sender.send_modify(|state| state.phase = phase);
         let common = Self {
             pattern: spec.pattern,
-            role: ProcessRole::named(spec.role),
+            role: spec.role,
             version: spec.version,
             state,
         };

@@ -14,12 +14,12 @@
 //!     version: env!("CARGO_PKG_VERSION"),
 //!     about: "My queue",
 //!     serve: Role {
-//!         name: "serve",
+//!         name: ProcessRole::Serve,
 //!         about: "A replica of the queue, with its API",
 //!         start: |starting| Box::pin(start_server(starting)),
 //!     },
 //!     sidecar: Role {
-//!         name: "sidecar",
+//!         name: ProcessRole::Sidecar,
 //!         about: "The API beside an application",
 //!         start: |starting| Box::pin(start_sidecar(starting)),
 //!     },

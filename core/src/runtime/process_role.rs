@@ -1,6 +1,6 @@
 //! The role of a process, such as server or sidecar. This is not an access role.
 
-/// The role of a process. The released structs and the APIs carry its [name](Self::name).
+/// The role of a process. The APIs and the metrics show its [name](Self::name).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessRole {
     /// A server.
@@ -16,13 +16,6 @@ pub enum ProcessRole {
 }
 
 impl ProcessRole {
-    /// Returns the role with this name.
-    pub fn named(name: &'static str) -> Self {
-        let known = [Self::Serve, Self::Sidecar, Self::Dev, Self::Embedded];
-        let role = known.into_iter().find(|role| role.name() == name);
-        role.unwrap_or(Self::Other(name))
-    }
-
     /// Returns the name of the role, which in a program is the subcommand that starts such a process.
     pub const fn name(self) -> &'static str {
         match self {

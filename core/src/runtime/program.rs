@@ -41,8 +41,8 @@ pub struct Program {
 /// One container of a pattern.
 #[derive(Clone, Copy, Debug)]
 pub struct Role {
-    /// `serve` or `sidecar`.
-    pub name: &'static str,
+    /// [`ProcessRole::Serve`] or [`ProcessRole::Sidecar`].
+    pub name: ProcessRole,
     /// The description of the container.
     pub about: &'static str,
     /// Starts the service of the container.
@@ -140,7 +140,7 @@ impl Program {
     /// A setting is invalid, or the process cannot start threads or handle signals.
     pub fn run(&self, role: Role, flags: &ServeFlags) -> Result<Exit, Failure> {
         block_on(async |shutdown| {
-            let is_sidecar = ProcessRole::named(role.name) == ProcessRole::Sidecar;
+            let is_sidecar = role.name == ProcessRole::Sidecar;
             // The sidecar of scatter/gather is a gate, which connects to no servers.
             let settings = match is_sidecar && self.pattern != Pattern::ScatterGather {
                 true => Settings::load(self.pattern, &flags.values)?,
@@ -154,7 +154,7 @@ impl Program {
     }
 
     /// Returns the specification of a container with this role.
-    pub fn spec(&self, role: &'static str) -> ContainerSpec {
+    pub fn spec(&self, role: ProcessRole) -> ContainerSpec {
         ContainerSpec::new(self.pattern, role, self.version)
     }
 }
@@ -192,8 +192,8 @@ mod tests {
             name: "quorate-test",
             version: "1.2.3",
             about: "About the pattern",
-            serve: role("serve", "About the server"),
-            sidecar: role("sidecar", "About the sidecar"),
+            serve: role(ProcessRole::Serve, "About the server"),
+            sidecar: role(ProcessRole::Sidecar, "About the sidecar"),
             greeting: |_| String::new(),
         };
         let mut command = program.command();

@@ -242,7 +242,7 @@ mod tests {
         let flags = FlagValues::new();
         let settings = Settings::load_from(Pattern::WorkQueue, &flags, variables).unwrap();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let spec = ContainerSpec::new(Pattern::WorkQueue, "dev", "1");
+        let spec = ContainerSpec::new(Pattern::WorkQueue, crate::runtime::ProcessRole::Dev, "1");
         let context = StartContext {
             role: spec.role,
             metrics: Metrics::install(&spec, &settings),

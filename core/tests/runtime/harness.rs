@@ -6,8 +6,8 @@ use quorate_core::Error;
 use quorate_core::runtime::extract::{Json, Path, Query, Raw};
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{
-    ClusterInfo, ContainerSpec, Exit, Failure, Pattern, Settings, Shutdown, StartContext,
-    StartedService, run,
+    ClusterInfo, ContainerSpec, Exit, Failure, Pattern, ProcessRole, Settings, Shutdown,
+    StartContext, StartedService, run,
 };
 use quorate_core::types::{Name, Principal};
 use serde::{Deserialize, Serialize};
@@ -130,7 +130,7 @@ pub(crate) fn launch(settings: Settings, first: ClusterInfo) -> Running {
     let spec = ContainerSpec {
         api: Some(api),
         ops: Some(ops),
-        ..ContainerSpec::new(Pattern::WorkQueue, "serve", "1.2.3")
+        ..ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Serve, "1.2.3")
     };
     let shutdown = Shutdown::manual();
     let (status, watching) = watch::channel(first);

@@ -2,7 +2,8 @@
 
 use crate::runtime::harness::*;
 use quorate_core::runtime::{
-    ClusterInfo, ContainerSpec, Exit, Failure, Pattern, Shutdown, StartContext, StartedService, run,
+    ClusterInfo, ContainerSpec, Exit, Failure, Pattern, ProcessRole, Shutdown, StartContext,
+    StartedService, run,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -147,7 +148,7 @@ async fn a_service_that_dies_or_does_not_start_ends_the_container() {
     let spec = ContainerSpec {
         api: Some(listener),
         ops: Some(std::net::TcpListener::bind("127.0.0.1:0").unwrap()),
-        ..ContainerSpec::new(Pattern::WorkQueue, "serve", "1")
+        ..ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Serve, "1")
     };
     let start = async |_: StartContext| {
         Err::<StartedService, _>(Failure::config("the data directory is foreign"))
@@ -172,7 +173,7 @@ async fn an_unprotected_listener_or_a_port_in_use_prevents_the_start() {
         panic!("must not be started")
     };
     let begin = |variables: &[(&str, &str)]| {
-        let spec = ContainerSpec::new(Pattern::WorkQueue, "serve", "1");
+        let spec = ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Serve, "1");
         run(spec, settings(variables), Shutdown::manual(), start)
     };
     let ops = ("QUORATE_OPS_LISTEN", "127.0.0.1:0");

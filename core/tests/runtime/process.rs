@@ -6,8 +6,8 @@ use crate::node::free_address;
 use crate::runtime::harness::{HANG, get_from, ready, settings};
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::{
-    ContainerSpec, Failure, Pattern, Shutdown, StartContext, StartedService, healthcheck, run,
-    telemetry,
+    ContainerSpec, Failure, Pattern, ProcessRole, Shutdown, StartContext, StartedService,
+    healthcheck, run, telemetry,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -41,7 +41,7 @@ fn run_as_child(ops: &str) {
         .unwrap();
     let exit = runtime.block_on(async {
         let shutdown = Shutdown::on_signals().unwrap();
-        let spec = ContainerSpec::new(Pattern::WorkQueue, "serve", "1");
+        let spec = ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Serve, "1");
         let mode = std::env::var("CHILD_MODE").unwrap();
         let hangs = mode == HANGS;
         let start = async |_: StartContext| {

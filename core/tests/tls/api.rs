@@ -10,8 +10,8 @@ use quorate_core::client::{Cluster, Config};
 use quorate_core::error::Kind;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{
-    ClusterInfo, ContainerSpec, Exit, Failure, Pattern, Settings, Shutdown, StartContext,
-    StartedService, run,
+    ClusterInfo, ContainerSpec, Exit, Failure, Pattern, ProcessRole, Settings, Shutdown,
+    StartContext, StartedService, run,
 };
 use quorate_core::service::ClusterService as _;
 use quorate_core::tls::CertFiles;
@@ -49,7 +49,7 @@ fn launch(variables: &[(&str, &Path)]) -> Running {
     let spec = ContainerSpec {
         api: Some(api),
         ops: Some(ops),
-        ..ContainerSpec::new(Pattern::WorkQueue, "serve", "1.2.3")
+        ..ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Serve, "1.2.3")
     };
     let shutdown = Shutdown::manual();
     let (status, watching) = watch::channel(ClusterInfo {

@@ -3,7 +3,7 @@
 
 use quorate_leader_election::Election;
 use quorate_work_queue::Queue;
-use quorate_work_queue::api::Api;
+use quorate_work_queue::api::{Api, ProcessRole};
 use quorate_work_queue::workers::CancellationToken;
 
 async fn all(queue: &Queue) {
@@ -45,7 +45,7 @@ async fn embedded_and_again_after_a_restart() {
 async fn connected_to_a_server() {
     let node = Queue::in_memory().await.unwrap();
     let stop = CancellationToken::new();
-    let api = Api::new(node.service(), "serve", "0", stop.clone());
+    let api = Api::new(node.service(), ProcessRole::Serve, "0", stop.clone());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let router = api.router().unwrap();

@@ -246,9 +246,9 @@ fn report(db: &Path, refused: usize, faults: [usize; 3]) -> Result<Report> {
 /// Starts an election server in memory, or a sidecar for the store, in this process. Returns the address of its API.
 fn serve(is_sidecar: bool, shutdown: &Shutdown) -> Result<SocketAddr> {
     let role = if is_sidecar {
-        ProcessRole::Sidecar.name()
+        ProcessRole::Sidecar
     } else {
-        "dev"
+        ProcessRole::Dev
     };
     let settings = Settings::load_without_context(Pattern::LeaderElection, &FlagValues::new())
         .map_err(|error| anyhow::anyhow!("{error}"))?;

@@ -50,15 +50,14 @@ impl std::fmt::Debug for Api {
 }
 
 impl Api {
-    /// Returns the API of a service. `role` is `serve`, `sidecar` or `dev`. `candidate` is the default for requests that name
-    /// no candidate. Once `drain` is cancelled, long polls return and streams end.
+    /// Returns the API of a service. `candidate` is the default for requests that name no candidate.
+    /// Once `drain` is cancelled, long polls return and streams end.
     pub fn new(
         service: Arc<dyn ElectionService>,
-        role: &'static str,
+        role: ProcessRole,
         candidate: Option<Name>,
         drain: CancellationToken,
     ) -> Self {
-        let role = ProcessRole::named(role);
         Self {
             service: Arc::new(Authorized::new(service, role == ProcessRole::Sidecar)),
             sessions: None,

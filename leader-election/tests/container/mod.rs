@@ -15,7 +15,8 @@ pub use quorate_harness::http;
 
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{
-    ContainerSpec, Exit, Failure, Pattern, Settings, Shutdown, StartContext, StartedService, run,
+    ContainerSpec, Exit, Failure, Pattern, ProcessRole, Settings, Shutdown, StartContext,
+    StartedService, run,
 };
 use quorate_leader_election::client::{Client, Config};
 use quorate_leader_election::server;
@@ -31,7 +32,7 @@ pub struct Container {
 impl Container {
     /// Starts a server that stores everything in memory.
     pub async fn start() -> Self {
-        Self::run("dev", &[], server::replica).await
+        Self::run(ProcessRole::Dev, &[], server::replica).await
     }
 
     /// Starts a sidecar of this container.
@@ -44,11 +45,11 @@ impl Container {
         let servers = server.to_string();
         let mut all = vec![("QUORATE_SERVERS", servers.as_str())];
         all.extend_from_slice(variables);
-        Self::run("sidecar", &all, server::sidecar).await
+        Self::run(ProcessRole::Sidecar, &all, server::sidecar).await
     }
 
     async fn run<F>(
-        role: &'static str,
+        role: ProcessRole,
         variables: &[(&str, &str)],
         service: impl FnOnce(StartContext) -> F + Send + 'static,
     ) -> Self

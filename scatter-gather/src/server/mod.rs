@@ -26,12 +26,12 @@ pub const PROGRAM: Program = Program {
     version: VERSION,
     about: "Sends a request to every shard and merges the responses",
     serve: Role {
-        name: ProcessRole::Serve.name(),
+        name: ProcessRole::Serve,
         about: "A root or an inner node, with its API",
         start: start_server,
     },
     sidecar: Role {
-        name: ProcessRole::Sidecar.name(),
+        name: ProcessRole::Sidecar,
         about: "A gate in front of the leaf in QUORATE_UPSTREAM",
         start: start_sidecar,
     },

@@ -1,6 +1,7 @@
 //! The leaf gate in front of an unmodified leaf.
 
 use crate::container::support::{Container, Leaf, Manner, PATIENCE, json, request, serve};
+use quorate_core::runtime::ProcessRole;
 use quorate_scatter_gather::server;
 use serde_json::json as value;
 use std::time::Duration;
@@ -134,7 +135,7 @@ async fn a_gate_sends_its_token() {
         ("QUORATE_UPSTREAM", url.as_str()),
         ("QUORATE_SERVERS_TOKEN_FILE", token.to_str().unwrap()),
     ];
-    let gate = Container::run("sidecar", &variables, server::gate).await;
+    let gate = Container::run(ProcessRole::Sidecar, &variables, server::gate).await;
     for (headers, want) in [
         (vec![], "authorization: Bearer leaf-secret"),
         (
@@ -159,7 +160,7 @@ async fn a_gate_needs_a_leaf() {
     let spec = ContainerSpec {
         api: bind(),
         ops: bind(),
-        ..ContainerSpec::new(Pattern::ScatterGather, "sidecar", "test")
+        ..ContainerSpec::new(Pattern::ScatterGather, ProcessRole::Sidecar, "test")
     };
     let exit = run(spec, settings, Shutdown::manual(), server::gate).await;
     assert_eq!(exit, Exit::Config);

@@ -3,6 +3,7 @@
 use crate::container::grpc::{channel, client, grpc, leaf, question};
 use crate::container::support::{Container, PATIENCE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use quorate_core::runtime::ProcessRole;
 use quorate_proto::scatter as pb;
 use quorate_proto::scatter::leaf_client::LeafClient;
 use quorate_scatter_gather::pool::{Admission, AdmissionCaps, Call, Hosts, LeafUrl, Protocol};
@@ -130,8 +131,12 @@ async fn a_grpc_call_is_tied() {
     let (mut gates, mut others) = (Vec::new(), tokio::task::JoinSet::new());
     for url in [waiting.await, leaf(|_| std::future::pending()).await] {
         let variables = [("QUORATE_UPSTREAM", &*url), ("QUORATE_UPSTREAM_CALLS", "1")];
-        let gate =
-            Container::run("sidecar", &variables, quorate_scatter_gather::server::gate).await;
+        let gate = Container::run(
+            ProcessRole::Sidecar,
+            &variables,
+            quorate_scatter_gather::server::gate,
+        )
+        .await;
         let mut client = LeafClient::new(channel(&gate.url("")).await);
         others.spawn(async move { client.answer(pb::LeafRequest::default()).await.is_ok() });
         gates.push(gate);

@@ -1,6 +1,7 @@
 //! Requests: results, headers, reports, keys, routes, trees and merge containers.
 
 use crate::container::support::{Container, Leaf, Manner, answer, json, ok, request};
+use quorate_core::runtime::ProcessRole;
 use serde_json::{Value, json as value};
 use std::time::Duration;
 
@@ -338,7 +339,12 @@ async fn definitions_from_a_file() {
     };
     write(20_000);
     let variables = [("QUORATE_FANOUTS_FILE", path.to_str().unwrap())];
-    let root = Container::run("serve", &variables, quorate_scatter_gather::server::root).await;
+    let root = Container::run(
+        ProcessRole::Serve,
+        &variables,
+        quorate_scatter_gather::server::root,
+    )
+    .await;
     assert_eq!(root.query("add", &[], "{}").await.text(), r#"{"value":1}"#);
     let forbidden = root
         .put("/v1/fanouts/add", &over(&[&leaf], &value!("concat")))
@@ -378,7 +384,12 @@ async fn leaves_receive_a_credential() {
         ("QUORATE_FANOUTS_FILE", file.to_str().unwrap()),
         ("QUORATE_SERVERS_TOKEN_FILE", token.to_str().unwrap()),
     ];
-    let root = Container::run("serve", &variables, quorate_scatter_gather::server::root).await;
+    let root = Container::run(
+        ProcessRole::Serve,
+        &variables,
+        quorate_scatter_gather::server::root,
+    )
+    .await;
     root.define("defined", &definition).await;
     let shown = "authorization: bearer hunter2";
     let filed = root.query("filed", &[], "{}").await;

@@ -1,6 +1,7 @@
 //! Leaves with `https` URLs.
 
 use crate::container::support::{Container, Leaf, PATIENCE, json};
+use quorate_core::runtime::ProcessRole;
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_core::types::Name;
 use quorate_scatter_gather::server;
@@ -33,7 +34,7 @@ async fn leaves_behind_tls() {
         ("QUORATE_TLS_CERT", cert.as_str()),
         ("QUORATE_TLS_KEY", key.as_str()),
     ];
-    let gate = Container::start("sidecar", &variables, server::gate);
+    let gate = Container::start(ProcessRole::Sidecar, &variables, server::gate);
     let port = gate.address.port();
     let over = |host: &str, protocol: &str| {
         value!({
@@ -41,8 +42,14 @@ async fn leaves_behind_tls() {
             "merge": {"sum": {"pointer": "/value"}}, "timeout_ms": 20_000, "protocol": protocol
         })
     };
-    let trusting =
-        async |ca: &str| Container::run("serve", &[("QUORATE_SERVERS_CA", ca)], server::root).await;
+    let trusting = async |ca: &str| {
+        Container::run(
+            ProcessRole::Serve,
+            &[("QUORATE_SERVERS_CA", ca)],
+            server::root,
+        )
+        .await
+    };
     let root = trusting(&ca).await;
     for protocol in ["auto", "http1", "http2"] {
         root.define(protocol, &over("localhost", protocol)).await;

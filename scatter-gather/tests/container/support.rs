@@ -2,7 +2,8 @@
 
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{
-    ContainerSpec, Exit, Failure, Pattern, Settings, Shutdown, StartContext, StartedService, run,
+    ContainerSpec, Exit, Failure, Pattern, ProcessRole, Settings, Shutdown, StartContext,
+    StartedService, run,
 };
 use quorate_scatter_gather::server;
 use serde_json::Value;
@@ -27,17 +28,22 @@ pub struct Container {
 impl Container {
     /// Starts a root without definitions.
     pub async fn root() -> Self {
-        Self::run("serve", &[], server::root).await
+        Self::run(ProcessRole::Serve, &[], server::root).await
     }
 
     /// Starts a gate in front of the leaf at this URL.
     pub async fn gate(url: &str) -> Self {
-        Self::run("sidecar", &[("QUORATE_UPSTREAM", url)], server::gate).await
+        Self::run(
+            ProcessRole::Sidecar,
+            &[("QUORATE_UPSTREAM", url)],
+            server::gate,
+        )
+        .await
     }
 
     /// Starts a container and waits until it is ready.
     pub async fn run<F>(
-        role: &'static str,
+        role: ProcessRole,
         variables: &[(&str, &str)],
         service: impl FnOnce(StartContext) -> F + Send + 'static,
     ) -> Self
@@ -52,7 +58,7 @@ impl Container {
 
     /// Starts a container and waits until it listens.
     pub fn start<F>(
-        role: &'static str,
+        role: ProcessRole,
         variables: &[(&str, &str)],
         service: impl FnOnce(StartContext) -> F + Send + 'static,
     ) -> Self

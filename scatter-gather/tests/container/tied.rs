@@ -2,6 +2,7 @@
 
 use crate::container::support::{Container, PATIENCE, request, serve};
 use http::{HeaderMap, StatusCode, Uri};
+use quorate_core::runtime::ProcessRole;
 use quorate_scatter_gather::server;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -44,7 +45,7 @@ impl Replica {
         };
         let url = serve(axum::Router::new().fallback(leaf)).await;
         let variables = [("QUORATE_UPSTREAM", &*url), ("QUORATE_UPSTREAM_CALLS", "1")];
-        let gate = Container::run("sidecar", &variables, server::gate).await;
+        let gate = Container::run(ProcessRole::Sidecar, &variables, server::gate).await;
         tokio::spawn(request(gate.address, "GET", "/other", &[], ""));
         let replica = Self {
             gate,

@@ -11,7 +11,7 @@ use http_body_util::BodyExt as _;
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use quorate_core::runtime::settings::FlagValues;
-use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, run};
+use quorate_core::runtime::{ContainerSpec, Pattern, ProcessRole, Settings, Shutdown, run};
 use quorate_work_queue::machine::QueueStateMachine;
 use quorate_work_queue::server::compose;
 use serde_json::Value;
@@ -125,7 +125,7 @@ impl Server {
         let spec = ContainerSpec {
             api: Some(api),
             ops: Some(bind()),
-            ..ContainerSpec::new(Pattern::WorkQueue, "serve", "1")
+            ..ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Serve, "1")
         };
         // Without the routes of the cluster, no input can name another host.
         let start = |starting| async move { compose(queue, &starting) };

@@ -13,6 +13,7 @@ use quorate_core::error::Error;
 use quorate_core::machine::StateMachine;
 use quorate_core::node::{Config as NodeConfig, Node};
 use quorate_core::replica::SnapshotMeta;
+use quorate_core::runtime::ProcessRole;
 use quorate_core::runtime::dashboard::prefix::Prefix;
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_core::tls::upstream::Connector;
@@ -438,15 +439,24 @@ static ELECTIONS: LazyLock<Node<ElectionStateMachine>> = LazyLock::new(node);
 
 static QUEUE_API: LazyLock<Router> = LazyLock::new(|| {
     let service = Arc::new(QUEUE.clone());
-    let api = quorate_work_queue::api::Api::new(service, "serve", "1", CancellationToken::new());
+    let api = quorate_work_queue::api::Api::new(
+        service,
+        ProcessRole::Serve,
+        "1",
+        CancellationToken::new(),
+    );
     api.router().expect("a valid description")
 });
 
 static ELECTION_API: LazyLock<Router> = LazyLock::new(|| {
     let _in_runtime = RUNTIME.enter();
     let service = Arc::new(ElectionNode::new(ELECTIONS.clone()));
-    let api =
-        quorate_leader_election::api::Api::new(service, "serve", None, CancellationToken::new());
+    let api = quorate_leader_election::api::Api::new(
+        service,
+        ProcessRole::Serve,
+        None,
+        CancellationToken::new(),
+    );
     api.router().expect("a valid description")
 });
 

@@ -27,7 +27,7 @@ use quorate_core::budget::FetchLimit;
 use quorate_core::error::{Code, Error};
 use quorate_core::key::{self, IDEMPOTENCY_KEY_TTL};
 use quorate_core::machine::OpKey;
-use quorate_core::runtime::ProcessRole;
+pub use quorate_core::runtime::ProcessRole;
 use quorate_core::runtime::api::header;
 use quorate_core::runtime::backpressure;
 use quorate_core::types::Name;
@@ -53,11 +53,10 @@ pub struct Api {
 }
 
 impl Api {
-    /// Returns the API of a service. `role` is `serve`, `sidecar` or `dev`. Once `drain` is cancelled, long polls return and
-    /// streams end.
+    /// Returns the API of a service. Once `drain` is cancelled, long polls return and streams end.
     pub fn new(
         service: Arc<dyn QueueService>,
-        role: &'static str,
+        role: ProcessRole,
         version: &'static str,
         drain: CancellationToken,
     ) -> Self {
@@ -65,7 +64,7 @@ impl Api {
             service: Arc::new(Authorized::new(service)),
             blobs: None,
             version,
-            role: ProcessRole::named(role),
+            role,
             drain,
             pages: Arc::new(FetchLimit::new(PAGES_MAX)),
             searches: Arc::new(FetchLimit::new(SEARCHES_MAX)),

@@ -32,12 +32,12 @@ pub const PROGRAM: Program = Program {
     version: VERSION,
     about: "Replicated work queue",
     serve: Role {
-        name: ProcessRole::Serve.name(),
+        name: ProcessRole::Serve,
         about: "A replica of the queue, with its API",
         start: start_server,
     },
     sidecar: Role {
-        name: ProcessRole::Sidecar.name(),
+        name: ProcessRole::Sidecar,
         about: "The API beside an application, connected to the cluster in QUORATE_SERVERS",
         start: start_sidecar,
     },

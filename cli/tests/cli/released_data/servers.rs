@@ -8,6 +8,7 @@ use super::{CORPUS, assert_contains, clock_at, command_with_recorded_keys, copy}
 use crate::nodes::Nodes;
 use crate::support::{command, expect_exit, send, text, wait_for};
 use quorate_core::node::backup;
+use quorate_core::runtime::ProcessRole;
 use quorate_core::types::NodeId;
 use quorate_harness::Server;
 use quorate_leader_election::Election;
@@ -149,7 +150,8 @@ async fn a_work_queue_has_the_content_that_the_release_reported() {
         let config = recording.prepare(QUEUE, &parent.path().join("data"));
         let queue = Queue::embedded(config).await.unwrap();
         let drain = CancellationToken::new();
-        let api = quorate_work_queue::api::Api::new(queue.service(), "serve", "0", drain);
+        let api =
+            quorate_work_queue::api::Api::new(queue.service(), ProcessRole::Serve, "0", drain);
         recording.compare(api.router().unwrap()).await;
         queue.shutdown().await;
     }
@@ -162,7 +164,12 @@ async fn elections_have_the_content_that_the_release_reported() {
         let config = recording.prepare(ELECTION, &parent.path().join("data"));
         let election = Election::embedded(config).await.unwrap();
         let drain = CancellationToken::new();
-        let api = quorate_leader_election::api::Api::new(election.service(), "serve", None, drain);
+        let api = quorate_leader_election::api::Api::new(
+            election.service(),
+            ProcessRole::Serve,
+            None,
+            drain,
+        );
         recording.compare(api.router().unwrap()).await;
         election.shutdown().await;
     }

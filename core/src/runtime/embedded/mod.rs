@@ -40,7 +40,7 @@ pub async fn serve<M: StateMachine>(
     config: ApiConfig,
     compose: impl FnOnce(Node<M>, &StartContext) -> Result<StartedService, Failure> + Send + 'static,
 ) -> Result<ApiAddresses, StartError> {
-    let spec = program.spec(ProcessRole::Embedded.name());
+    let spec = program.spec(ProcessRole::Embedded);
     let (report, started) = oneshot::channel();
     node.spawn_api(|node| async move {
         match start(spec, &node, &config, compose).await {

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
     use crate::runtime::{ClusterInfo, ContainerSpec};
 
-    async fn page_of(pattern: Pattern, role: &'static str, reason: &str) -> String {
+    async fn page_of(pattern: Pattern, role: ProcessRole, reason: &str) -> String {
         let (common, state) = Common::new(&ContainerSpec::new(pattern, role, "1"), Phase::Running);
         state.send_modify(|state| state.set_status(ClusterInfo::unready(reason)));
         let body = page(State(common)).await.into_body();
@@ -173,21 +173,21 @@ mod tests {
     #[tokio::test]
     async fn only_a_process_with_a_dashboard_refers_to_it() {
         for (pattern, role, has_dashboard) in [
-            (Pattern::WorkQueue, "serve", true),
-            (Pattern::WorkQueue, "sidecar", true),
-            (Pattern::WorkQueue, "source", false),
-            (Pattern::ScatterGather, "dev", true),
-            (Pattern::ScatterGather, "sidecar", false),
-            (Pattern::Adapter, "adapt", false),
+            (Pattern::WorkQueue, ProcessRole::Serve, true),
+            (Pattern::WorkQueue, ProcessRole::Sidecar, true),
+            (Pattern::WorkQueue, ProcessRole::Other("source"), false),
+            (Pattern::ScatterGather, ProcessRole::Dev, true),
+            (Pattern::ScatterGather, ProcessRole::Sidecar, false),
+            (Pattern::Adapter, ProcessRole::Other("adapt"), false),
         ] {
             let page = page_of(pattern, role, "").await;
-            assert_eq!(page.contains("/ui"), has_dashboard, "{pattern} {role}");
+            assert_eq!(page.contains("/ui"), has_dashboard, "{pattern} {role:?}");
         }
     }
 
     #[tokio::test]
     async fn text_cannot_become_markup() {
-        let page = page_of(Pattern::WorkQueue, "serve", "<a href='x'>&\"").await;
+        let page = page_of(Pattern::WorkQueue, ProcessRole::Serve, "<a href='x'>&\"").await;
         assert!(
             page.contains("<td>&#60;a href=&#39;x&#39;&#62;&#38;&#34;<"),
             "{page}"

@@ -29,7 +29,7 @@ pub struct Metrics {
     /// `None` if the process has another recorder.
     recorder: Option<Arc<Recorder>>,
     /// The pattern and the role, as the catalog names them.
-    process: (&'static str, &'static str),
+    process: (&'static str, ProcessRole),
     objects_max: usize,
     collect: OnceLock<Box<Collect>>,
     /// The earliest time of the next collection.
@@ -58,20 +58,20 @@ impl Metrics {
                 .set(start.map_or(0.0, |start| start.as_secs_f64()));
             Some(recorder)
         };
-        let recorder = match ProcessRole::named(spec.role) {
+        let recorder = match spec.role {
             ProcessRole::Embedded => None,
             _ => INSTALLED.get_or_init(install).clone(),
         };
         let (pattern, role) = (spec.pattern.as_str(), spec.role);
-        gauge!("quorate_build_info", "version" => spec.version, "pattern" => pattern, "role" => role).set(1.0);
+        gauge!("quorate_build_info", "version" => spec.version, "pattern" => pattern, "role" => role.name()).set(1.0);
         gauge!("quorate_ready", "pattern" => pattern).set(0.0);
-        let role = match ProcessRole::named(role) {
+        let role = match role {
             ProcessRole::Dev => ProcessRole::Serve,
             role => role,
         };
         Arc::new(Self {
             recorder,
-            process: (pattern, role.name()),
+            process: (pattern, role),
             objects_max,
             collect: OnceLock::new(),
             next: Mutex::new(Instant::now()),
@@ -92,7 +92,8 @@ impl Metrics {
     /// Returns the current values, or `None` if a program has another recorder. An application gets only the values of the
     /// service, because its own recorder has the others.
     pub(in crate::runtime) async fn scrape(&self) -> Option<Scrape> {
-        if self.recorder.is_none() && ProcessRole::named(self.process.1) != ProcessRole::Embedded {
+        let (pattern, role) = self.process;
+        if self.recorder.is_none() && role != ProcessRole::Embedded {
             return None;
         }
         let collected = timeout(COLLECT_TIMEOUT, self.collect_service()).await;
@@ -107,8 +108,11 @@ impl Metrics {
         // `declare` adds the missing series as zeros. If the values of the service are missing, that would look like a reset of
         // its counters.
         if !is_incomplete {
-            let (pattern, role) = self.process;
-            let is_own = |process: &&str| process.split(' ').all(|it| it == pattern || it == role);
+            let is_own = |process: &&str| {
+                process
+                    .split(' ')
+                    .all(|word| word == pattern || word == role.name())
+            };
             let areas = catalog::AREAS.iter();
             let areas = areas.filter(|area| area.processes.iter().any(is_own));
             for metric in areas.flat_map(|area| area.metrics) {
@@ -191,7 +195,7 @@ mod tests {
     async fn a_scrape_has_zeros_from_the_start_and_does_not_wait_for_a_hung_service() {
         let settings = Settings::load_from(Pattern::WorkQueue, &FlagValues::new(), &[]).unwrap();
         let metrics = Metrics::install(
-            &ContainerSpec::new(Pattern::WorkQueue, "dev", "1"),
+            &ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Dev, "1"),
             &settings,
         );
         let text = metrics.scrape().await.unwrap().render(Format::Prometheus);

@@ -5,7 +5,7 @@ use crate::programs::{search_path, tools};
 use clap::{Args as _, FromArgMatches as _};
 use quorate_core::node::Config as NodeConfig;
 use quorate_core::runtime::settings::FlagValues;
-use quorate_core::runtime::{self, ContainerSpec, Pattern, Shutdown};
+use quorate_core::runtime::{self, ContainerSpec, Pattern, ProcessRole, Shutdown};
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_runner::agent::{self, DisplayMode, Helper, JobExecutor, supervisor};
 use quorate_work_queue::Queue;
@@ -119,7 +119,7 @@ fn serve(variables: &[(&str, &str)]) -> std::net::SocketAddr {
     let spec = ContainerSpec {
         api: Some(api),
         ops: Some(ops),
-        ..ContainerSpec::new(Pattern::WorkQueue, "dev", "0")
+        ..ContainerSpec::new(Pattern::WorkQueue, ProcessRole::Dev, "0")
     };
     let start = quorate_work_queue::server::replica;
     tokio::spawn(runtime::run(

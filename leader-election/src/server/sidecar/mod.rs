@@ -52,7 +52,7 @@ impl Sidecar {
         let service = Arc::new(SidecarService { sessions, app });
         let api = Api::new(
             Arc::clone(&service) as Arc<dyn ElectionService>,
-            ProcessRole::Sidecar.name(),
+            ProcessRole::Sidecar,
             candidate,
             drain,
         )

@@ -16,7 +16,7 @@ use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::node::Node;
 use quorate_core::runtime::settings::FlagValues;
-use quorate_core::runtime::{Pattern, Settings};
+use quorate_core::runtime::{Pattern, ProcessRole, Settings};
 use quorate_core::types::{MonoInstant, Name};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -382,7 +382,12 @@ async fn the_application_does_not_lead_with_the_token_of_its_successor() {
     let later = Election::in_memory().await.unwrap();
     let later = later.candidate("two").unwrap().ttl(TIMEOUT);
     let successor = later.campaign("e").await.unwrap();
-    let api = Api::new(later.service(), "sidecar", None, CancellationToken::new());
+    let api = Api::new(
+        later.service(),
+        ProcessRole::Sidecar,
+        None,
+        CancellationToken::new(),
+    );
     let api = api.with_sessions(Arc::clone(&sidecar.service.sessions));
     let request = http::Request::get("/v1/elections/e?candidate=one");
     let request = request.body(axum::body::Body::empty()).unwrap();

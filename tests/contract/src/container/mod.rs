@@ -9,7 +9,8 @@ pub use quorate_harness::http;
 use backend::Backend;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{
-    ContainerSpec, Exit, Failure, Pattern, Settings, Shutdown, StartContext, StartedService, run,
+    ContainerSpec, Exit, Failure, Pattern, ProcessRole, Settings, Shutdown, StartContext,
+    StartedService, run,
 };
 use quorate_work_queue::client::Client;
 use quorate_work_queue::server::{self, compose};
@@ -38,7 +39,7 @@ impl Container {
         let variable = url.as_deref().map(|url| ("QUORATE_BLOBS", url));
         let backend = Arc::new(Backend::default());
         let behind = Arc::clone(&backend);
-        let mut container = Self::run("serve", variable, |starting| async move {
+        let mut container = Self::run(ProcessRole::Serve, variable, |starting| async move {
             let service = compose(behind, &starting)?;
             Ok(service.with_cluster(Backend::default()))
         })
@@ -50,7 +51,7 @@ impl Container {
 
     /// Starts a container for another queue, such as an embedded node.
     pub async fn in_front_of(queue: Arc<dyn QueueService>) -> Self {
-        Self::run("serve", None, |starting| async move {
+        Self::run(ProcessRole::Serve, None, |starting| async move {
             Ok(compose(queue, &starting)?.with_cluster(Backend::default()))
         })
         .await
@@ -60,11 +61,11 @@ impl Container {
     pub async fn sidecar(&self) -> Self {
         let servers = self.address.to_string();
         let variable = Some(("QUORATE_SERVERS", servers.as_str()));
-        Self::run("sidecar", variable, server::sidecar).await
+        Self::run(ProcessRole::Sidecar, variable, server::sidecar).await
     }
 
     async fn run<F>(
-        role: &'static str,
+        role: ProcessRole,
         variable: Option<(&str, &str)>,
         service: impl FnOnce(StartContext) -> F + Send + 'static,
     ) -> Self

@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use axum::Router;
 use futures::future::try_join_all;
 use quorate_core::error::{Code, Error, Kind};
+use quorate_core::runtime::ProcessRole;
 use quorate_work_queue::api::Api;
 use quorate_work_queue::jobs::Receipt;
 use quorate_work_queue::{JobId, Queue};
@@ -18,7 +19,7 @@ const INTERVAL_MAX_MS: u64 = 1_500;
 impl Host {
     /// Starts the sidecar of the work queue.
     pub(super) fn queue_sidecar(&self) -> Result<Router, Error> {
-        Api::new(self.queue(), "sidecar", "", self.stop.clone()).router()
+        Api::new(self.queue(), ProcessRole::Sidecar, "", self.stop.clone()).router()
     }
 
     pub(super) fn has_seen(&self, payload: u64, job: JobId) {
