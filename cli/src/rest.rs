@@ -5,7 +5,7 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method};
-use quorate_core::error::{Code, Error, Hint, ProblemBody};
+use quorate_core::error::{Code, Error, Hint, Problem};
 use quorate_core::runtime::Settings;
 use quorate_core::token::BearerToken;
 use quorate_scatter_gather::pool::{Call, Host, Hosts, LeafUrl, Protocol, Reply};
@@ -124,7 +124,7 @@ pub(crate) async fn get(settings: &Settings, server: &str, path: &str) -> Outcom
 
 /// Returns the error in a response that contains no result.
 pub(crate) fn problem(reply: &Reply) -> Error {
-    match serde_json::from_slice::<ProblemBody>(&reply.body) {
+    match serde_json::from_slice::<Problem>(&reply.body) {
         Ok(body) => body.into(),
         Err(_) => {
             let detail = format!("unexpected response of the server: {}", reply.status);

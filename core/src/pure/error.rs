@@ -267,7 +267,7 @@ impl Error {
         self
     }
 
-    /// Returns the cause of the error, if it has one that is more precise than the code. Servers before 0.1.3 send none.
+    /// Returns the cause of the error, if it has one that is more precise than the code.
     pub fn reason(&self) -> Option<Reason> {
         self.advice.as_ref()?.reason
     }
@@ -460,6 +460,20 @@ pub struct Problem {
     pub outcome: String,
     /// The delay in milliseconds after which a retry may succeed, if it is known.
     pub retry_after_ms: Option<u64>,
+    /// The cause, if it is more precise than the code. Later versions can add reasons.
+    #[serde(
+        default,
+        deserialize_with = "or_default",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub reason: Option<String>,
+    /// The advice in `detail`, as data.
+    #[serde(
+        default,
+        deserialize_with = "or_default",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub hints: Vec<Hint>,
 }
 
 impl From<&Error> for Problem {
@@ -473,28 +487,10 @@ impl From<&Error> for Problem {
             retryable: error.retryable(),
             outcome: error.outcome.as_str().to_owned(),
             retry_after_ms: error.retry_after_ms,
+            reason: error.reason().map(|reason| reason.as_str().to_owned()),
+            hints: error.hints().to_vec(),
         }
     }
-}
-
-/// A [`Problem`] with the members that were added after its release. Servers send this, and clients read it.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProblemBody {
-    #[serde(flatten)]
-    pub problem: Problem,
-    #[serde(
-        default,
-        deserialize_with = "or_default",
-        skip_serializing_if = "Option::is_none"
-    )]
-    reason: Option<String>,
-    #[serde(
-        default,
-        deserialize_with = "or_default",
-        skip_serializing_if = "Vec::is_empty"
-    )]
-    hints: Vec<Hint>,
 }
 
 /// Ignores a member with another type, as RFC 9457 requires. Otherwise, advice from a later version could hide the outcome.
@@ -505,36 +501,15 @@ fn or_default<'de, D: Deserializer<'de>, T: serde::de::DeserializeOwned + Defaul
     Ok(serde_json::from_value(value).unwrap_or_default())
 }
 
-impl From<&Error> for ProblemBody {
-    fn from(error: &Error) -> Self {
-        Self {
-            problem: error.into(),
-            reason: error.reason().map(|reason| reason.as_str().to_owned()),
-            hints: error.hints().to_vec(),
-        }
-    }
-}
-
-impl From<Problem> for ProblemBody {
+impl From<Problem> for Error {
     fn from(problem: Problem) -> Self {
-        Self {
-            problem,
-            reason: None,
-            hints: Vec::new(),
-        }
-    }
-}
-
-impl From<ProblemBody> for Error {
-    fn from(body: ProblemBody) -> Self {
-        let problem = body.problem;
         Self::received(
             &problem.code,
             &problem.outcome,
             problem.detail,
             problem.retry_after_ms,
         )
-        .with_received(body.reason.as_deref(), body.hints)
+        .with_received(problem.reason.as_deref(), problem.hints)
     }
 }
 
@@ -577,7 +552,7 @@ mod tests {
             .with_hint(Hint::command("", ["cluster", "status"], "shows the roles"))
     }
 
-    /// The log and old clients get the advice as text, in the encoding of an error without hints.
+    /// The log gets the advice as text, in the encoding of an error without hints.
     #[test]
     fn reason_and_hints_do_not_change_the_encoding() {
         let plain =
@@ -588,10 +563,10 @@ mod tests {
 
     #[test]
     fn unreadable_advice_does_not_hide_the_error() {
-        let mut body = serde_json::to_value(ProblemBody::from(&advised())).unwrap();
+        let mut body = serde_json::to_value(Problem::from(&advised())).unwrap();
         body["hints"] = serde_json::json!([{"link": "later"}]);
         body["reason"] = 7.into();
-        let received = Error::from(serde_json::from_value::<ProblemBody>(body).unwrap());
+        let received = Error::from(serde_json::from_value::<Problem>(body).unwrap());
         assert_eq!(received, advised());
         assert!(received.hints().is_empty());
     }
@@ -599,16 +574,14 @@ mod tests {
     #[test]
     fn reason_and_hints_survive_rest_and_grpc() {
         let sent = advised();
-        let json = serde_json::to_string(&ProblemBody::from(&sent)).unwrap();
-        let over_rest = Error::from(serde_json::from_str::<ProblemBody>(&json).unwrap());
+        let json = serde_json::to_string(&Problem::from(&sent)).unwrap();
+        let over_rest = Error::from(serde_json::from_str::<Problem>(&json).unwrap());
         let over_grpc = Error::from_status(&sent.clone().into());
         for received in [over_rest, over_grpc] {
             assert_eq!(received, sent);
             assert_eq!(received.reason(), sent.reason());
             assert_eq!(received.hints(), sent.hints());
         }
-        let for_old_client: Problem = serde_json::from_str(&json).unwrap();
-        assert_eq!(for_old_client.detail, sent.detail);
     }
 
     /// After an attempt with an unknown outcome, no error reports the operation as not executed, but a rejection of

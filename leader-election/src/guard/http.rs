@@ -16,7 +16,7 @@
 use super::{FileError, SharedFile, admit};
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
-use quorate_core::error::{Code, Error, ProblemBody};
+use quorate_core::error::{Code, Error, Problem};
 use quorate_core::types::FencingToken;
 use std::future::Future;
 use std::path::PathBuf;
@@ -212,7 +212,7 @@ fn token(headers: &HeaderMap) -> Result<Option<FencingToken>, Error> {
 
 /// Returns the error as `application/problem+json`, like the APIs of Quorate.
 fn rejection<B: From<String>>(error: &Error) -> Response<B> {
-    let body = serde_json::to_string(&ProblemBody::from(error)).unwrap_or_default();
+    let body = serde_json::to_string(&Problem::from(error)).unwrap_or_default();
     let mut response = Response::new(B::from(body));
     *response.status_mut() =
         StatusCode::from_u16(error.code.http_status()).unwrap_or(StatusCode::CONFLICT);

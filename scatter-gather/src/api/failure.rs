@@ -8,14 +8,14 @@ use http::header::{
     ALLOW, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE,
     X_CONTENT_TYPE_OPTIONS,
 };
-use quorate_core::error::ProblemBody;
+use quorate_core::error::Problem;
 use serde::Serialize;
 
 /// A problem with the members of an envelope that show why the request has failed.
 #[derive(Serialize)]
 struct ExplainedProblem<'a> {
     #[serde(flatten)]
-    problem: ProblemBody,
+    problem: Problem,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: &'a [Warning],
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,7 +38,7 @@ pub(super) fn respond(failed: &FailedRequest, explain: bool) -> Response {
 fn explained(failed: &FailedRequest) -> Response {
     let (shards, explain) = failed.explanation().unzip();
     let problem = ExplainedProblem {
-        problem: ProblemBody::from(&failed.error),
+        problem: Problem::from(&failed.error),
         warnings: &failed.warnings,
         shards,
         explain,

@@ -1,14 +1,11 @@
 //! Error responses: `application/problem+json` (RFC 9457) for REST and a status for gRPC.
 
-pub use crate::error::Problem;
-use crate::error::{Code, Error, Hint, ProblemBody, Reason};
+use crate::error::{Code, Error, Problem, Reason};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
-use std::borrow::Cow;
-use utoipa::openapi::{self, RefOr, Schema};
-use utoipa::{PartialSchema, ToSchema};
+use utoipa::openapi;
 
 /// The media type of a problem.
 pub const MEDIA_TYPE: &str = "application/problem+json";
@@ -25,59 +22,18 @@ pub(in crate::runtime) fn describe(errors: &str) -> openapi::Response {
         .build()
 }
 
-/// The members that [`ProblemBody`] adds to a [`Problem`].
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "only its schema is used")]
-struct AddedMembers {
-    /// The cause, if it is more precise than the code. Later versions can add reasons.
-    reason: Option<String>,
-    /// The advice in `detail`, as data.
-    #[schema(required = false)]
-    hints: Vec<Hint>,
-}
-
-/// The schema is one object, as it was released, and no `allOf` of two.
-impl PartialSchema for ProblemBody {
-    fn schema() -> RefOr<Schema> {
-        let mut schema = Problem::schema();
-        if let RefOr::T(Schema::Object(problem)) = &mut schema
-            && let RefOr::T(Schema::Object(added)) = AddedMembers::schema()
-        {
-            problem.properties.extend(added.properties);
-        }
-        schema
-    }
-}
-
-impl ToSchema for ProblemBody {
-    fn name() -> Cow<'static, str> {
-        Problem::name()
-    }
-
-    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
-        AddedMembers::schemas(schemas);
-    }
-}
-
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        ProblemBody::from(self).into_response()
-    }
-}
-
-impl IntoResponse for ProblemBody {
-    fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self).unwrap_or_default();
-        let problem = self.problem;
         let mut response = Response::new(Body::from(body));
         *response.status_mut() =
-            StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
-        if let Some(ms) = problem.retry_after_ms {
+        if let Some(ms) = self.retry_after_ms {
             headers.insert(RETRY_AFTER, HeaderValue::from(ms.div_ceil(1000).max(1)));
         }
-        if problem.status == Code::Unauthenticated.http_status() {
+        if self.status == Code::Unauthenticated.http_status() {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response
@@ -89,7 +45,7 @@ impl IntoResponse for Error {
         if self.code == Code::Internal {
             tracing::error!(error = %self.detail, "internal error");
         }
-        ProblemBody::from(&self).into_response()
+        Problem::from(&self).into_response()
     }
 }
 

@@ -9,7 +9,7 @@ use crate::machine::{
 };
 use crate::service::QueueService as _;
 use quorate_core::error::Error;
-use quorate_core::error::ProblemBody;
+use quorate_core::error::Problem;
 use quorate_core::types::Name;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -40,7 +40,7 @@ struct SettleOutcome {
     /// Whether the settlement is recorded, by this request or an earlier one.
     settled: bool,
     /// The error, if it is not recorded.
-    error: Option<ProblemBody>,
+    error: Option<Problem>,
 }
 
 /// Settlements with the leases that they name. A malformed one does not affect the others.
@@ -140,7 +140,7 @@ impl Call {
             SettleOutcome {
                 lease_id,
                 settled: error.is_none(),
-                error: error.as_ref().map(ProblemBody::from),
+                error: error.as_ref().map(Problem::from),
             }
         });
         Ok((outcomes.collect(), leased))

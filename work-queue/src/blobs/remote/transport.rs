@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use quorate_core::client::{BearerToken, Config as ClientConfig};
-use quorate_core::error::{Code, Error, ProblemBody};
+use quorate_core::error::{Code, Error, Problem};
 use quorate_core::lock;
 use quorate_core::tls::upstream::Connector;
 use serde::de::DeserializeOwned;
@@ -294,7 +294,7 @@ impl Reply {
     async fn problem(self) -> Error {
         let status = self.response.status();
         let is_own = self.header(&CONTENT_TYPE) == "application/problem+json";
-        if let Ok(body) = self.json::<ProblemBody>().await {
+        if let Ok(body) = self.json::<Problem>().await {
             return body.into();
         }
         // The response is from a proxy, or the request was HEAD.
