@@ -83,6 +83,8 @@ impl<M: StateMachine> Node<M> {
                         damaged_blocks: state.damaged_blocks,
                         unrepaired_blocks: state.unrepaired_blocks,
                         lost_bytes: state.lost_bytes,
+                        is_copied_store: state.is_copied_store,
+                        rejected_rows: state.rejected_rows,
                     }),
                 levels: identity.as_ref().map(|identity| pb::Levels {
                     min: identity.machine_level_min,

@@ -24,11 +24,6 @@ pub const IS_QUARANTINED: &str = "is quarantined";
 const OTHER_FILE: &str = "the file of this worker differs";
 /// Is in the error for [`Reason::UnknownCommand`].
 pub const UNKNOWN_COMMAND: &str = "do not know its command";
-/// Begins the reason of a ready process whose database may be a copy.
-pub const COPIED_STORE: &str =
-    "the tables of the queue were copied, moved or emptied, so it deletes no blobs and no backups";
-/// Begins the last part of the reason of a ready process whose database has jobs that cannot be enqueued.
-pub const REJECTED_ROWS: &str = "rejected rows";
 /// Precedes the message of a leaf in the report of its shard.
 const LEAF_FAILED: &str = "the leaf failed: ";
 
@@ -77,16 +72,6 @@ pub fn lack_in(reason: &str) -> Option<Lack> {
 /// Whether a reason with the rule `quarantine` is about a quarantined worker, and not about one that still receives jobs.
 pub fn is_quarantined(reason: &str) -> bool {
     reason.contains(IS_QUARANTINED)
-}
-
-/// Whether the reason of a member says that its database may be a copy.
-pub fn is_copied_store(reason: &str) -> bool {
-    reason.starts_with(COPIED_STORE)
-}
-
-/// Returns the part of the reason of a member that is about rejected rows.
-pub fn rejected_rows(reason: &str) -> Option<&str> {
-    reason.find(REJECTED_ROWS).map(|start| &reason[start..])
 }
 
 /// Returns the first message of a leaf in the description of a failed request or shard, or else the whole description.

@@ -91,6 +91,10 @@ pub struct Status {
     pub disk_nearly_full: bool,
     /// Whether acknowledged entries may be missing, so that the replica withholds most votes until it has caught up.
     pub restricts_votes: bool,
+    /// Whether the database that has the log may be a copy.
+    pub is_copied_store: bool,
+    /// The rows of `enqueue()` in that database that could not become jobs.
+    pub rejected_rows: u64,
 }
 
 /// An output. Outputs must be executed in order.

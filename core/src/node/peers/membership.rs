@@ -132,6 +132,8 @@ impl ClusterMembership {
             commit: status.commit.0,
             applied: status.applied.0,
             write_us: self.write_us(),
+            is_copied_store: status.is_copied_store,
+            rejected_rows: status.rejected_rows,
             ..*storage
         }
     }

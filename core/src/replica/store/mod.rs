@@ -28,7 +28,6 @@ use super::members::Members;
 use super::output::{Output, Status};
 use super::request::{Request, Response};
 use crate::error::Error;
-use crate::legacy::{COPIED_STORE, REJECTED_ROWS};
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
 use crate::standalone::{DECLARE_STORE, STORE};
@@ -380,6 +379,8 @@ impl<M: StateMachine> StoreReplica<M> {
             term: self.head.epoch.max(self.group.applied_term()),
             commit: self.head.last.max(self.group.applied()),
             ready: obstacle.is_none(),
+            is_copied_store: self.head.is_copy,
+            rejected_rows: self.head.rejected_rows,
             ..self.group.status()
         };
         let reason = obstacle.unwrap_or_else(|| self.problems());
@@ -394,7 +395,7 @@ impl<M: StateMachine> StoreReplica<M> {
     fn problems(&self) -> String {
         let rows = self.head.rejected_rows;
         let rejected = (rows > 0).then(|| {
-            format!("{REJECTED_ROWS} of enqueue() in the database: {rows}; its view `rejected` has the reasons")
+            format!("rejected rows of enqueue() in the database: {rows}; its view `rejected` has the reasons")
         });
         let copied = self.head.is_copy.then(copy_warning);
         Vec::from_iter(copied.into_iter().chain(rejected)).join("; ")
@@ -429,7 +430,9 @@ impl<M: StateMachine> StoreReplica<M> {
 }
 
 fn copy_warning() -> String {
-    format!("{COPIED_STORE}; {DECLARE_STORE}")
+    format!(
+        "the tables of the queue were copied, moved or emptied, so it deletes no blobs and no backups; {DECLARE_STORE}"
+    )
 }
 
 /// Returns the error for a request that changes the members or the leader.

@@ -1,7 +1,6 @@
 //! The rules for the disks and the memory of a cluster.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
-use crate::legacy::{self, COPIED_STORE};
 use crate::runtime::dashboard::Number as _;
 use crate::runtime::monitor::{
     Hint, History, MINUTE_MS, MINUTES, Sample, Series, SeriesKey, last, median,
@@ -96,36 +95,29 @@ pub fn usage_hints(cluster: &pb::GetResponse) -> Vec<Hint> {
     found.collect()
 }
 
-/// Returns the problems of the ready owner of a store. It reports first that the store is a copy, and then the rejected rows.
-fn store_problems(cluster: &pb::GetResponse) -> Option<&str> {
-    let owner = cluster
-        .members
-        .iter()
-        .find(|it| it.node_id == cluster.leader)?;
-    let state = owner
-        .state
-        .as_ref()
-        .filter(|it| it.ready && !cluster.store.is_empty())?;
-    Some(state.reason.as_str())
+/// Returns the state of the leader, if it is ready.
+fn leader_state(cluster: &pb::GetResponse) -> Option<&pb::NodeState> {
+    let mut members = cluster.members.iter();
+    let leader = members.find(|member| member.node_id == cluster.leader)?;
+    leader.state.as_ref().filter(|state| state.ready)
 }
 
 fn copied_store(cluster: &pb::GetResponse) -> Option<Hint> {
-    let is_copy = legacy::is_copied_store(store_problems(cluster)?);
-    is_copy.then(|| Hint {
+    leader_state(cluster)?.is_copied_store.then(|| Hint {
         kind: "copied_store",
         problem: "may be a copy of another queue".to_owned(),
-        detail: format!("It reports that {COPIED_STORE}."),
+        detail: "It reports that the tables of the queue were copied, moved or emptied, so it deletes no blobs and no backups.".to_owned(),
         remedy: DECLARE_STORE,
         ..Hint::default()
     })
 }
 
 fn rejected_rows(cluster: &pb::GetResponse) -> Option<Hint> {
-    let rows = legacy::rejected_rows(store_problems(cluster)?)?;
-    Some(Hint {
+    let rows = leader_state(cluster)?.rejected_rows;
+    (rows > 0).then(|| Hint {
         kind: "rejected_rows",
         problem: "has rejected jobs from SQL".to_owned(),
-        detail: format!("It reports {rows}."),
+        detail: format!("It reports rejected rows of enqueue() in the database: {rows}; its view `rejected` has the reasons."),
         remedy: "rows with a `due_at` are offered again; correct the others and set their `due_at` to now(), or delete them",
         ..Hint::default()
     })
@@ -409,11 +401,12 @@ mod tests {
 
     #[test]
     fn a_copy_and_rejected_rows_have_separate_hints() {
-        let kinds = |reason: &str| {
+        let kinds = |is_copied_store, rejected_rows| {
             let owner = pb::Member {
                 state: Some(pb::NodeState {
                     ready: true,
-                    reason: reason.to_owned(),
+                    is_copied_store,
+                    rejected_rows,
                     ..Default::default()
                 }),
                 ..Default::default()
@@ -425,11 +418,10 @@ mod tests {
             };
             Vec::from_iter(usage_hints(&cluster).iter().map(|it| it.kind))
         };
-        let rows = "rejected rows of enqueue() in the database: 1";
-        assert_eq!(kinds(rows), ["rejected_rows"]);
-        assert_eq!(kinds(COPIED_STORE), ["copied_store"]);
-        let both = format!("{COPIED_STORE}; {rows}");
-        assert_eq!(kinds(&both), ["rejected_rows", "copied_store"]);
+        assert!(kinds(false, 0).is_empty());
+        assert_eq!(kinds(false, 1), ["rejected_rows"]);
+        assert_eq!(kinds(true, 0), ["copied_store"]);
+        assert_eq!(kinds(true, 1), ["rejected_rows", "copied_store"]);
     }
 
     #[test]
