@@ -152,6 +152,12 @@ pub struct NodeState {
     /// The size of the payloads and results that it needs and that no member has.
     #[prost(uint64, tag = "16")]
     pub lost_bytes: u64,
+    /// Whether the database that has its log may be a copy, so that it deletes no blobs and no backups.
+    #[prost(bool, tag = "17")]
+    pub is_copied_store: bool,
+    /// The rows of `enqueue()` in that database that could not become jobs.
+    #[prost(uint64, tag = "18")]
+    pub rejected_rows: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Levels {

@@ -109,6 +109,10 @@ pub struct NodeState {
     pub is_stopping: bool,
     #[prost(uint64, tag = "18")]
     pub lost_bytes: u64,
+    #[prost(bool, tag = "19")]
+    pub is_copied_store: bool,
+    #[prost(uint64, tag = "20")]
+    pub rejected_rows: u64,
 }
 /// The fields have the meaning of quorate.cluster.v1.Usage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -145,7 +149,7 @@ pub struct RaftFrame {
     pub free_bytes: u64,
     #[prost(uint64, tag = "7")]
     pub total_bytes: u64,
-    /// The following fields describe the time at which the sender measured the volume. Version 0.1.1 sends 0.
+    /// The following fields describe the time at which the sender measured the volume.
     /// The size of the sender's own files.
     #[prost(uint64, tag = "8")]
     pub used_bytes: u64,
