@@ -163,7 +163,7 @@ pub(super) const WAIT_PATH: &str = "/v1/wait";
 
 /// The OpenAPI description of these routes.
 #[derive(Debug, utoipa::OpenApi)]
-#[openapi(paths(info, wait), components(schemas(crate::error::ProblemBody)))]
+#[openapi(paths(info, wait), components(schemas(crate::error::Problem)))]
 pub(super) struct ApiDoc;
 
 /// Returns the identity and the version of this container, and the leader.
