@@ -4,9 +4,8 @@
 use crate::errors::Failure;
 use clap::{ArgMatches, Command};
 use quorate_core::error::Hint;
-use quorate_core::legacy;
 use quorate_core::runtime::Settings;
-use quorate_core::runtime::settings::FlagValues;
+use quorate_core::runtime::settings::{FlagValues, with_settings};
 use quorate_core::text::shell_word;
 use std::sync::{LazyLock, OnceLock};
 
@@ -160,14 +159,14 @@ impl Adviser {
         }
     }
 
-    /// Adapts a text that has no hints, because it comes from an old server or from a format without them.
+    /// Adapts a text whose advice is not in hints, such as a stored failure or the reason why a node is not ready.
     pub(crate) fn foreign(&self, text: &str) -> String {
-        self.of_worker(&legacy::with_settings(text, |name| self.setting(name)))
+        self.of_worker(&with_settings(text, |name| self.setting(name)))
     }
 
     /// Like [`Self::foreign`], for a text that can quote a worker. The settings in it are those of that worker, and stay as they are.
     pub(crate) fn of_worker(&self, text: &str) -> String {
-        legacy::with_commands(text, |words| {
+        with_commands(text, |words| {
             let flags = ["--context", "--servers", "--local"];
             let is_complete = words.iter().any(|word| flags.contains(&word.as_str()));
             if is_complete || *self.selection() == Selection::Implicit || !self.is_client(&words) {
@@ -251,6 +250,22 @@ impl Adviser {
     }
 }
 
+/// Passes the words of each `quorate` command in a text to `change`, and puts its result in their place. The words keep their
+/// quotes.
+fn with_commands(text: &str, change: impl Fn(Vec<String>) -> Vec<String>) -> String {
+    const START: &str = "`quorate ";
+    let mut changed = String::new();
+    let mut rest = text;
+    while let Some((before, command)) = rest.split_once(START)
+        && let Some(end) = command.find('`')
+    {
+        let words = command[..end].split(' ').map(str::to_owned).collect();
+        changed += &format!("{before}{START}{}", change(words).join(" "));
+        rest = &command[end..];
+    }
+    changed + rest
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -307,6 +322,21 @@ mod tests {
         for command in ["cluster restore", "serve", "why --context west", "unknown"] {
             let text = format!("run `quorate {command}`");
             assert_eq!(adviser.foreign(&text), text);
+        }
+    }
+
+    #[test]
+    fn only_complete_commands_in_backticks_are_changed() {
+        let add_flag = |words: Vec<String>| [words, vec!["--local".to_owned()]].concat();
+        for (text, expected) in [
+            (
+                "`quorate why` or `quorate jobs list q`.",
+                "`quorate why --local` or `quorate jobs list q --local`.",
+            ),
+            ("quorate why `ls`", "quorate why `ls`"),
+            ("`quorate why", "`quorate why"),
+        ] {
+            assert_eq!(with_commands(text, add_flag), expected);
         }
     }
 

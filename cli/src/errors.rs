@@ -3,8 +3,8 @@
 //! The exit codes are the same as those of the servers and sidecars.
 
 use quorate_core::error::{Code, Error, Hint, Kind, Reason};
+use quorate_core::runtime;
 pub(crate) use quorate_core::runtime::Exit;
-use quorate_core::{legacy, runtime};
 use quorate_runner::ErrorKind;
 use quorate_work_queue::files::BlobError;
 use std::fmt;
@@ -183,7 +183,7 @@ impl From<Error> for Failure {
         Self {
             exit: exit_of(&error),
             message: error.message(),
-            reason: error.reason().or_else(|| legacy::reason_in(&error.detail)),
+            reason: error.reason(),
             hints,
             context: error.context().map(str::to_owned),
         }

@@ -3,10 +3,9 @@
 //! It has the JSON form of `QUORATE_FANOUTS_FILE`, so a server can load it from there. Only `PUT` and `DELETE` change it. A
 //! definition that the root does not accept at its start therefore stays in the file, and can be used again after the next one.
 
-use crate::definition::FanoutSpec;
+use crate::definition::{FanoutSpec, without_position};
 use crate::root::{Fanout, Origin, Root};
 use quorate_core::error::{Code, Error, Kind};
-use quorate_core::legacy::without_position;
 use quorate_core::runtime::extract;
 use quorate_core::types::Name;
 use quorate_core::{files, lock, system};

@@ -339,3 +339,12 @@ impl Default for LimitsSpec {
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
+
+/// Returns the error for invalid JSON without its line and column, which serde_json offers only as part of its text.
+#[cfg(feature = "server")]
+pub(crate) fn without_position(error: &str) -> &str {
+    error
+        .split_once(" at line ")
+        .map_or(error, |(problem, _)| problem)
+}
+

@@ -10,10 +10,9 @@
 //! ```
 
 use crate::api::stored::FANOUTS_FILE_BYTES_MAX;
-use crate::definition::{FANOUTS_MAX, FanoutSpec};
+use crate::definition::{FANOUTS_MAX, FanoutSpec, without_position};
 use quorate_core::encoding::BYTE_ORDER_MARK;
 use quorate_core::files;
-use quorate_core::legacy::without_position;
 use quorate_core::runtime::extract;
 use quorate_core::types::Name;
 use serde_json::value::RawValue;

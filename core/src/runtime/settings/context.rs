@@ -67,6 +67,20 @@ impl Settings {
     }
 }
 
+/// Passes the setting of each `QUORATE_` variable in a text to `name`, and replaces the variable if that returns other words.
+pub fn with_settings(text: &str, name: impl Fn(&str) -> Option<String>) -> String {
+    let is_separator = |c: char| !c.is_ascii_uppercase() && !"_`".contains(c);
+    let parts = text.split_inclusive(is_separator).map(|part| {
+        let word = part.trim_end_matches(is_separator);
+        let setting = word.trim_matches('`').strip_prefix("QUORATE_");
+        match setting.and_then(|setting| name(&setting.to_lowercase())) {
+            Some(words) => part.replace(word, &words),
+            None => part.to_owned(),
+        }
+    });
+    parts.collect()
+}
+
 /// Replaces the settings of the cluster with those of the selected context, if there is one. `given` has no defaults yet.
 pub(super) fn apply(
     given: &mut Given,

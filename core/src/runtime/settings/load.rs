@@ -5,7 +5,6 @@ use super::values::Value;
 use super::{FlagValues, Pattern, Settings, context, contexts_file};
 use crate::encoding::BYTE_ORDER_MARK;
 use crate::files;
-use crate::legacy;
 use crate::runtime::exit::Failure;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -95,7 +94,7 @@ impl Settings {
         let adapts = entry.is_some() && problems.is_empty();
         let mut settings = Self::checked(pattern, given, problems).map_err(|mut problems| {
             for problem in problems.iter_mut().filter(|_| adapts) {
-                *problem = legacy::with_settings(problem, Self::name_in_context);
+                *problem = context::with_settings(problem, Self::name_in_context);
             }
             problems
         })?;

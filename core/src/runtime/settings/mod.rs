@@ -18,6 +18,7 @@ mod topic;
 mod tunnel;
 mod values;
 
+pub use context::with_settings;
 pub use flags::{AdaptFlags, ClientFlags, FlagValues, Flags, RunFlags, ServeFlags, WorkFlags};
 pub use load::Origin;
 pub use load::without_line_end;

@@ -13,7 +13,6 @@ use crate::machine::state::rows::{Job, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine, Sweep};
 use crate::machine::types::{Item, JobId, NewRun, Reply, RunId, Stage, limits};
 use quorate_core::error::{Error, Hint, Reason};
-use quorate_core::legacy::UNKNOWN_COMMAND;
 use quorate_core::types::{LogTime, Name, Slot};
 use std::sync::Arc;
 
@@ -213,7 +212,7 @@ impl QueueStateMachine {
         }
         if let Some(worker) = unable {
             let problem = format!(
-                "stage {}: its workers, such as {worker}, {UNKNOWN_COMMAND}",
+                "stage {}: its workers, such as {worker}, do not know its command",
                 stage.name
             );
             let hint = Hint::new(
