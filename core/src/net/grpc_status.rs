@@ -6,7 +6,7 @@
 //! connection or another kind of server. Such a status counts as a rejection only if its code is one that servers return before
 //! they execute a request. All other codes become `outcome_unknown`.
 
-use crate::error::{Code, Error};
+use crate::error::{Code, Error, Hint, Reason};
 use std::collections::HashMap;
 use std::time::Duration;
 use tonic::Status;
@@ -16,7 +16,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 const DOMAIN: &str = "quorate";
 /// The key in `ErrorInfo.metadata` whose value is `rejected`, `not_done` or `unknown`.
 const OUTCOME: &str = "outcome";
-/// The key in `ErrorInfo.metadata` whose value is the name of the [`Reason`](crate::error::Reason).
+/// The key in `ErrorInfo.metadata` whose value is the name of the [`Reason`].
 const REASON: &str = "reason";
 /// The key in `ErrorInfo.metadata` whose value is the JSON array of the hints, as in REST.
 const HINTS: &str = "hints";
@@ -63,12 +63,28 @@ impl Error {
                 Self::received(&info.reason, outcome, detail, retry_after_ms)
                     .with_received(reason, hints.unwrap_or_default())
             }
+            // tonic sends this for a method that its service lacks.
+            _ if status.code() == tonic::Code::Unimplemented => {
+                Self::new(Code::Unimplemented, "the server does not know this request")
+                    .with_reason(Reason::NoSuchRoute)
+                    .with_hint(upgrade_servers())
+            }
             _ => Self::new(
                 foreign(status.code()),
                 format!("gRPC {:?}: {}", status.code(), status.message()),
             ),
         }
     }
+}
+
+/// Returns the advice for a client whose server is too old for a request.
+pub fn upgrade_servers() -> Hint {
+    let version = env!("CARGO_PKG_VERSION");
+    Hint::page(
+        &format!("check its address, or upgrade the servers and sidecars to {version} as"),
+        "docs/upgrading.md",
+        "describes",
+    )
 }
 
 /// Returns the code for a status that does not come from Quorate.
@@ -78,7 +94,6 @@ fn foreign(code: tonic::Code) -> Code {
         tonic::Code::Unauthenticated => Code::Unauthenticated,
         tonic::Code::PermissionDenied => Code::Forbidden,
         tonic::Code::NotFound => Code::NotFound,
-        tonic::Code::Unimplemented => Code::Unimplemented,
         _ => Code::OutcomeUnknown,
     }
 }
@@ -105,6 +120,14 @@ mod tests {
     fn a_reset_by_an_overloaded_proxy_leaves_the_outcome_unknown() {
         let error = Error::from_status(&Status::resource_exhausted("h2 protocol error"));
         assert_eq!(error.outcome, Kind::Unknown);
+    }
+
+    #[test]
+    fn an_unknown_method_asks_for_newer_servers() {
+        let error = Error::from_status(&Status::unimplemented(""));
+        assert_eq!(error.code, Code::Unimplemented);
+        assert_eq!(error.reason(), Some(Reason::NoSuchRoute));
+        assert!(error.detail.contains("upgrade the servers"), "{error}");
     }
 
     #[test]

@@ -75,7 +75,7 @@ pub async fn no_such_route(method: Method, uri: Uri, headers: HeaderMap) -> Resp
     let path: String = uri.path().chars().take(200).collect();
     if is_grpc(&headers) {
         let detail = format!(
-            "this server has no method {path}; check its address, because each pattern has its own port"
+            "this server has no method {path}; check its address, because each pattern has its own port, or upgrade it"
         );
         let error = Error::new(Code::Unimplemented, detail).with_reason(Reason::NoSuchRoute);
         return reject(true, error);
