@@ -25,6 +25,7 @@ pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 pub const KEY_LIFETIMES_S: [u64; 3] = [60, 600, 3600];
 
 /// A key with a shorter lifetime has this number plus the index of its lifetime in the first 64 bits of its request's hash.
+/// Log entries, snapshots and the requests of sidecars have no other place for the lifetime.
 const LIFETIME_MARK: u64 = u64::from_be_bytes(*b"QRKEYLT\0");
 
 /// Returns the index in [`KEY_LIFETIMES_S`] for a key whose request has this hash.
@@ -106,8 +107,7 @@ impl OpKey {
     }
 
     /// Declares that the caller needs an idempotency key only for this long, so that the cluster may free it earlier. Use it only
-    /// from [`StateMachine::VALUES_LEVEL`](crate::machine::StateMachine::VALUES_LEVEL) on. Before that, the cluster would take
-    /// a retry without the declaration for another request.
+    /// for a state machine with values. Another one would take a retry without the declaration for another request.
     #[must_use]
     pub fn needed_for(self, seconds: u64) -> Self {
         let shorter = &KEY_LIFETIMES_S[..KEY_LIFETIMES_S.len() - 1];

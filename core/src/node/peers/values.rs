@@ -40,7 +40,6 @@ async fn request(dialer: &Dialer, wanted: &Ranges) -> Option<Found> {
         applied,
         entries,
     } = link.reader.next().await.ok()?;
-    // Version 0.1.1 sends no block if it lacks one of the addresses.
     let block = Block::decode(&block)
         .ok()
         .filter(|_| crc32fast::hash(&block) == crc32);
