@@ -59,8 +59,10 @@ async fn read(from: impl AsyncRead + Unpin, needs_page: bool) -> io::Result<Stri
         let error = format!("the page is larger than {PAGE_BYTES_MAX} bytes");
         return Err(io::Error::other(error));
     }
-    let page = quorate_core::encoding::to_utf8(&page).unwrap_or_else(|_| page.as_slice().into());
-    Ok(String::from_utf8_lossy(&page).into_owned())
+    // The operator cannot change the bytes of an application. One in Latin-1 must not make it unhealthy, and a regex can
+    // contain its line ends.
+    let (page, _, _) = encoding_rs::UTF_8.decode(&page);
+    Ok(page.into_owned())
 }
 
 async fn get(url: &str, needs_page: bool) -> io::Result<String> {

@@ -149,9 +149,9 @@ impl Application {
             let timeout = humantime::format_duration(self.timeout);
             format!("there is no complete response after {timeout}; check the application, or raise --timeout")
         })??;
-        let body = encoding::to_utf8(&body)
-            .map_err(|error| format!("the response is invalid: {error}"))?;
-        serde_json::from_slice(&body).map_err(|error| {
+        let body =
+            encoding::decode(&body).map_err(|error| format!("the response is invalid: {error}"))?;
+        serde_json::from_str(&body).map_err(|error| {
             format!(
                 "the response is invalid: {:.REASON_CHARS_MAX$}; `quorate source --help` shows the format",
                 error.to_string()

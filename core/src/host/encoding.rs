@@ -1,219 +1,228 @@
-//! Decodes text as users save it: in UTF-8 with or without a byte order mark, or in UTF-16, which Windows PowerShell writes,
-//! and with any line ends. Payloads and the files of jobs never pass through this module.
+//! Decodes text as users save it: in UTF-8 with or without a byte order mark, or in UTF-16 with one, which Windows PowerShell
+//! writes. LF, CRLF and CR each end a line. Other bytes are errors, which never show the text, because it can be a secret.
+//! Payloads and the files of jobs are never decoded.
 
 use crate::text::with_line_feeds;
-use std::borrow::Cow;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+use std::io::{self, BufRead, Cursor, Read};
 
 /// The character with which some programs begin a file.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// Makes a code unit of UTF-16 from two bytes.
-type ByteOrder = fn([u8; 2]) -> u16;
+/// The largest number of bytes that are decoded at once.
+const CHUNK_BYTES_MAX: usize = 64 * 1024;
 
-/// Returns the byte order if a text that begins like this is UTF-16. Without a byte order mark, it must begin with ASCII.
-fn byte_order(start: &[u8]) -> io::Result<Option<ByteOrder>> {
-    Ok(match start {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err(invalid("the text is UTF-32"));
-        }
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] | [1..=0x7f, 0, b'\n'] => {
-            Some(u16::from_le_bytes)
-        }
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] | [0, b'\n'] => Some(u16::from_be_bytes),
-        _ => None,
-    })
-}
-
-fn invalid(problem: &str) -> io::Error {
-    let message = format!("{problem}; save it as UTF-8");
-    io::Error::new(io::ErrorKind::InvalidData, message)
-}
-
-/// Whether a text is UTF-16.
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(byte_order(bytes), Ok(Some(_)))
-}
-
-/// Converts UTF-16 to UTF-8, and removes a byte order mark. All other bytes stay as they are.
-pub fn to_utf8(bytes: &[u8]) -> io::Result<Cow<'_, [u8]>> {
-    let mark = BYTE_ORDER_MARK.as_bytes();
-    let Some(order) = byte_order(bytes)? else {
-        return Ok(bytes.strip_prefix(mark).unwrap_or(bytes).into());
-    };
-    let mut converted = Vec::new();
-    Utf16::new(bytes, order).read_to_end(&mut converted)?;
-    if converted.starts_with(mark) {
-        converted.drain(..mark.len());
+/// Removes the byte order marks at the start of UTF-8 that is otherwise passed on as it is.
+pub fn without_mark(mut bytes: &[u8]) -> &[u8] {
+    while let Some(rest) = bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()) {
+        bytes = rest;
     }
-    Ok(converted.into())
+    bytes
 }
 
-/// Returns a whole text, with line feeds as its line ends.
-pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let bytes = to_utf8(bytes)?;
-    match std::str::from_utf8(&bytes) {
-        Ok(text) => Ok(with_line_feeds(text)),
-        Err(error) => {
-            let before = with_line_feeds(&String::from_utf8_lossy(&bytes[..error.valid_up_to()]));
-            let line = before.split('\n').count();
-            Err(invalid(&format!("the text is not UTF-8 in line {line}")))
-        }
-    }
-}
-
-/// Reads UTF-16, and returns it as UTF-8.
-struct Utf16<R> {
-    reader: R,
-    order: ByteOrder,
-    /// The bytes of the last character that were not returned yet.
-    rest: Cursor<Vec<u8>>,
-}
-
-impl<R: BufRead> Utf16<R> {
-    fn new(reader: R, order: ByteOrder) -> Self {
-        Self {
-            reader,
-            order,
-            rest: Cursor::default(),
-        }
-    }
-
-    fn character(&mut self) -> Option<char> {
-        let units = std::iter::from_fn(|| {
-            let mut bytes = [0; 2];
-            self.reader.read_exact(&mut bytes).ok()?;
-            Some((self.order)(bytes))
-        });
-        char::decode_utf16(units).next()?.ok()
-    }
-}
-
-impl<R: BufRead> Read for Utf16<R> {
-    /// Returns at most one character, so that it never waits for more input than its caller needs.
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.rest.fill_buf()?.is_empty() && !self.reader.fill_buf()?.is_empty() {
-            let character = self.character();
-            let character = character.ok_or_else(|| invalid("the text is invalid UTF-16"))?;
-            self.rest = Cursor::new(character.to_string().into_bytes());
-        }
-        self.rest.read(buffer)
-    }
-}
-
-/// The lines of a stream, without their ends. Each is returned as soon as it has arrived.
+/// Returns a whole text, without its mark and with line feeds as its line ends.
 ///
-/// A carriage return alone ends a line only in a stream that has no line feeds. Otherwise, it is a part of its line.
-pub struct Lines {
-    reader: Box<dyn BufRead + Send>,
-    bytes_max: u64,
-    /// The byte that ends a line, once the first line was examined.
-    end: Option<u8>,
+/// # Errors
+/// The text has another encoding, or contains a NUL. The error names the line.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let mut text = String::new();
+    if let Err(error) = Text::new(bytes).read_to_string(&mut text) {
+        let line = text.matches('\n').count() + 1;
+        let message = format!("line {line}: {error}");
+        return Err(io::Error::new(error.kind(), message));
+    }
+    Ok(text)
 }
 
-impl Lines {
-    /// A line of more than `bytes_max` bytes is an error.
-    pub fn new(reader: impl BufRead + Send + 'static, bytes_max: u64) -> Self {
+/// The lines of a stream, without their ends. Each is returned as soon as it has arrived. An error is the last item.
+pub struct Lines<R> {
+    /// `None` after an error.
+    text: Option<Text<R>>,
+    bytes_max: u64,
+}
+
+impl<R: BufRead> Lines<R> {
+    /// A line of more than `bytes_max` bytes in UTF-8, including its line feed, is an error.
+    pub fn new(reader: R, bytes_max: u64) -> Self {
         Self {
-            reader: Box::new(reader),
+            text: Some(Text::new(reader)),
             bytes_max,
-            end: None,
         }
-    }
-
-    fn read_until(&mut self, end: u8) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        let mut limited = self.reader.by_ref().take(self.bytes_max + 1);
-        limited.read_until(end, &mut bytes)?;
-        Ok(bytes)
-    }
-
-    fn take_reader(&mut self) -> Box<dyn BufRead + Send> {
-        std::mem::replace(&mut self.reader, Box::new(io::empty()))
-    }
-
-    /// Returns the bytes up to the next line feed without consuming them.
-    fn peek(&mut self) -> io::Result<Vec<u8>> {
-        let bytes = self.read_until(b'\n')?;
-        self.reader = Box::new(Cursor::new(bytes.clone()).chain(self.take_reader()));
-        Ok(bytes)
-    }
-
-    /// Selects the encoding, and returns the byte that ends a line.
-    fn examine(&mut self) -> io::Result<u8> {
-        let mut first = self.peek()?;
-        if let Some(order) = byte_order(&first)? {
-            self.reader = Box::new(BufReader::new(Utf16::new(self.take_reader(), order)));
-            first = self.peek()?;
-        }
-        Ok(if first.ends_with(b"\n") { b'\n' } else { b'\r' })
     }
 
     fn line(&mut self) -> io::Result<Option<String>> {
-        let end = match self.end {
-            Some(end) => end,
-            None => self.examine()?,
+        let Some(text) = &mut self.text else {
+            return Ok(None);
         };
-        self.end = Some(end);
-        let bytes = self.read_until(end)?;
+        let mut bytes = Vec::new();
+        let mut limited = text.take(self.bytes_max + 1);
+        if limited.read_until(b'\n', &mut bytes)? == 0 {
+            return Ok(None);
+        }
         if bytes.len() as u64 > self.bytes_max {
             let problem = format!("the line is longer than {} bytes", self.bytes_max);
             return Err(io::Error::other(problem));
         }
-        let text = std::str::from_utf8(&bytes).map_err(|_| invalid("the text is not UTF-8"))?;
-        let line = text.trim_end_matches(['\n', '\r']);
         // Concatenated files can contain several marks.
-        let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
-        Ok((!bytes.is_empty()).then(|| line.to_owned()))
+        let line = without_mark(bytes.strip_suffix(b"\n").unwrap_or(&bytes));
+        let line = str::from_utf8(line).map_err(io::Error::other)?;
+        Ok(Some(line.to_owned()))
     }
 }
 
-impl Iterator for Lines {
+impl<R: BufRead> Iterator for Lines<R> {
     type Item = io::Result<String>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.line().transpose()
+        self.line().inspect_err(|_| self.text = None).transpose()
+    }
+}
+
+/// Reads a text as UTF-8 with line feeds. It returns all that precedes an invalid byte, and then the error.
+///
+/// The reader of `encoding_rs_io` does not fit: it replaces invalid UTF-16, and waits for three bytes before it returns any.
+struct Text<R> {
+    reader: R,
+    decoder: Decoder,
+    decoded: Cursor<String>,
+    /// Whether the last character was a carriage return, to which a line feed in the next chunk belongs.
+    is_after_return: bool,
+    /// What follows `decoded`, if it is not more text.
+    end: Option<Result<(), String>>,
+}
+
+impl<R: BufRead> Text<R> {
+    fn new(reader: R) -> Self {
+        Self {
+            reader,
+            // A byte order mark makes this decoder change its encoding.
+            decoder: UTF_8.new_decoder(),
+            decoded: Cursor::default(),
+            is_after_return: false,
+            end: None,
+        }
+    }
+
+    /// Replaces `decoded` with the bytes that have arrived. Waits only if there are none.
+    fn decode_chunk(&mut self) -> io::Result<()> {
+        let bytes = self.reader.fill_buf()?;
+        let bytes = &bytes[..bytes.len().min(CHUNK_BYTES_MAX)];
+        let is_last = bytes.is_empty();
+        let decoder = &mut self.decoder;
+        let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+        let mut chunk = String::with_capacity(capacity.expect("a chunk is too small to overflow"));
+        let (result, used) =
+            decoder.decode_to_string_without_replacement(bytes, &mut chunk, is_last);
+        self.reader.consume(used);
+
+        if let Some(nul) = chunk.find('\0') {
+            chunk.truncate(nul);
+            let problem = "the text contains a NUL, as UTF-32 and UTF-16 without a byte order mark do; \
+                           save it as UTF-8 without NULs";
+            self.end = Some(Err(problem.to_owned()));
+        } else if let DecoderResult::Malformed(..) = result {
+            let encoding = decoder.encoding().name();
+            let problem = format!("the text is not valid {encoding}; save it as UTF-8");
+            self.end = Some(Err(problem));
+        } else if is_last {
+            self.end = Some(Ok(()));
+        }
+
+        let starts_within_line_end = self.is_after_return && chunk.starts_with('\n');
+        if !chunk.is_empty() {
+            self.is_after_return = chunk.ends_with('\r');
+        }
+        let rest = &chunk[usize::from(starts_within_line_end)..];
+        self.decoded = Cursor::new(with_line_feeds(rest));
+        Ok(())
+    }
+}
+
+impl<R: BufRead> BufRead for Text<R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.decoded.fill_buf()?.is_empty() {
+            match &self.end {
+                None => self.decode_chunk()?,
+                Some(Ok(())) => break,
+                Some(Err(problem)) => {
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, problem.clone()));
+                }
+            }
+        }
+        self.decoded.fill_buf()
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.decoded.consume(bytes);
+    }
+}
+
+impl<R: BufRead> Read for Text<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.fill_buf()?;
+        self.decoded.read(buffer)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::BufReader;
 
-    /// Returns a text in each encoding, with and without a mark, and with each line end.
+    fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(order).collect()
+    }
+
+    /// Returns a text in each encoding, and with each line end.
     fn forms(text: &str) -> Vec<Vec<u8>> {
         let mut forms = Vec::new();
         for end in ["\n", "\r\n", "\r"] {
-            for mark in ["", BYTE_ORDER_MARK] {
-                let text = mark.to_owned() + &text.replace('\n', end);
-                for order in [u16::to_le_bytes, u16::to_be_bytes] {
-                    forms.push(text.encode_utf16().flat_map(order).collect());
-                }
-                forms.push(text.into_bytes());
-            }
+            let plain = text.replace('\n', end);
+            let marked = format!("{BYTE_ORDER_MARK}{plain}");
+            forms.push(utf16(&marked, u16::to_le_bytes));
+            forms.push(utf16(&marked, u16::to_be_bytes));
+            forms.extend([marked.into_bytes(), plain.into_bytes()]);
         }
         forms
     }
 
-    fn lines(bytes: &[u8]) -> io::Result<Vec<String>> {
-        Lines::new(Cursor::new(bytes.to_vec()), 16).collect()
+    /// Returns the lines of a stream that arrives in pieces of this size.
+    fn lines(bytes: &[u8], piece_bytes: usize) -> Lines<impl BufRead> {
+        Lines::new(BufReader::with_capacity(piece_bytes, bytes), 16)
     }
 
     #[test]
-    fn each_form_of_a_text_has_the_same_content() {
-        // One byte of U+010A is that of a line feed. The second text is longer than the limit of a line.
-        for text in ["1\n2\n", "one\n\nsüß \u{10a}\n🎬\nthe last line"] {
+    fn each_form_of_a_text_has_the_same_content_however_it_is_divided() {
+        // One byte of U+010A is that of a line feed. The last text is longer than the limit of a line.
+        for text in [
+            "",
+            "1\n2\n",
+            "one\n\nsüß \u{10a}\n🎬\u{fffd}\nthe last line",
+        ] {
+            let expected: Vec<&str> = text.lines().collect();
             for form in forms(text) {
                 assert_eq!(decode(&form).unwrap(), text, "{form:?}");
-                let expected = Vec::from_iter(text.lines());
-                assert_eq!(lines(&form).unwrap(), expected, "{form:?}");
+                for piece_bytes in [1, 2, 3, 5, 99] {
+                    let lines: Vec<_> = lines(&form, piece_bytes).map(Result::unwrap).collect();
+                    assert_eq!(lines, expected, "{form:?} in pieces of {piece_bytes}");
+                }
             }
         }
     }
 
     #[test]
-    fn a_carriage_return_within_a_line_is_kept() {
-        assert_eq!(lines(b"a\rb\nc\rd").unwrap(), ["a\rb", "c\rd"]);
+    fn a_text_can_be_longer_than_a_chunk() {
+        let text = "süß\n".repeat(CHUNK_BYTES_MAX / 2);
+        for form in forms(&text) {
+            assert!(decode(&form).unwrap() == text);
+        }
+    }
+
+    #[test]
+    fn concatenated_files_can_have_their_own_line_ends_and_marks() {
+        let text = "a\rb\n\u{feff}c\r\nd\r";
+        let lines: Vec<_> = lines(text.as_bytes(), 99).map(Result::unwrap).collect();
+        assert_eq!(lines, ["a", "b", "c", "d"]);
     }
 
     #[test]
@@ -224,25 +233,46 @@ mod tests {
                 panic!("this read would block");
             }
         }
-        for start in [&b"1\n"[..], b"\xff\xfe1\0\n\0"] {
-            let mut lines = Lines::new(BufReader::new(start.chain(Silent)), 16);
-            assert_eq!(lines.next().unwrap().unwrap(), "1");
+        for start in forms("1\n") {
+            let reader = BufReader::new(start.as_slice().chain(Silent));
+            assert_eq!(Lines::new(reader, 16).next().unwrap().unwrap(), "1");
         }
     }
 
     #[test]
-    fn an_error_names_the_encoding() {
-        for (bytes, problem) in [
-            (&b"a\nM\xfcller"[..], "not UTF-8"),
-            (b"\xff\xfea\0b", "invalid UTF-16"),
-            (b"\xff\xfe\x3c\xd8a\0", "invalid UTF-16"),
-            (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
+    fn an_endless_line_is_the_last_item() {
+        let mut lines = Lines::new(BufReader::new(io::repeat(b'x')), 16);
+        let error = lines.next().unwrap().unwrap_err();
+        assert_eq!(error.to_string(), "the line is longer than 16 bytes");
+        assert!(lines.next().is_none());
+    }
+
+    #[test]
+    fn an_error_names_the_cause_and_the_line_but_not_the_text() {
+        for (bytes, line, cause) in [
+            (&b"a\r\nb\rsecret\xfc\nc"[..], 3, "not valid UTF-8"),
+            (b"a\nsecret\xc3", 2, "not valid UTF-8"),
+            (b"\xef\xbb\xbfsecret\xfc", 1, "not valid UTF-8"),
+            (b"\xef\xbb", 1, "not valid UTF-8"),
+            (b"\xff\xfea\0\n\0b", 2, "not valid UTF-16LE"),
+            (b"\xff\xfe\x3c\xd8a\0", 1, "not valid UTF-16LE"),
+            (b"\xfe\xff\0a\xd8\x3c", 1, "not valid UTF-16BE"),
+            (b"\xff\xfe\0\0a\0\0\0", 1, "UTF-32"),
+            (b"\0\0\xfe\xff\0\0\0a", 1, "UTF-32"),
+            (b"a\0\n\0", 1, "UTF-16 without a byte order mark"),
+            (b"\0a\0\n", 1, "UTF-16 without a byte order mark"),
+            (b"a\nsecret\0\nb", 2, "NUL"),
         ] {
-            for error in [decode(bytes).unwrap_err(), lines(bytes).unwrap_err()] {
-                assert!(error.to_string().contains(problem), "{error}");
+            let error = decode(bytes).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("line {line}: ")), "{error}");
+            assert!(error.contains(cause), "{error}");
+            assert!(!error.contains("secret"), "{error}");
+            for piece_bytes in [1, 99] {
+                let mut items: Vec<_> = lines(bytes, piece_bytes).collect();
+                assert_eq!(items.len(), line, "{bytes:?}");
+                let error = items.pop().unwrap().unwrap_err().to_string();
+                assert!(error.contains(cause), "{error}");
             }
         }
-        let error = decode(b"a\r\nb\r\n\xfc").unwrap_err().to_string();
-        assert!(error.contains("line 3"), "{error}");
     }
 }

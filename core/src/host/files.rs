@@ -3,7 +3,6 @@
 use crate::output::Destination;
 use crate::standalone::is_quorate_program;
 use crate::system::{self, Stamp};
-use crate::text::with_line_feeds;
 use crate::{encoding, ignore_poison, lock};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,21 +19,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LOAD_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Reads a text file of at most `bytes_max` bytes, in UTF-8 or UTF-16. The result has no byte order mark, and its lines end with
-/// line feeds. Invalid UTF-8 becomes U+FFFD. The error names the file.
+/// line feeds.
+///
+/// # Errors
+/// The file cannot be read, is too large, or is not such a text. The error names the file, and shows none of its content.
 pub fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
-    let bytes = read_bytes(path, bytes_max)?;
-    let bytes =
-        encoding::to_utf8(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(with_line_feeds(&String::from_utf8_lossy(&bytes)))
-}
-
-/// Like [`read`], but invalid UTF-8 is an error.
-pub fn read_strictly(path: &Path, bytes_max: u64) -> Result<String, String> {
-    let bytes = read_bytes(path, bytes_max)?;
-    encoding::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))
-}
-
-fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let shown = path.display();
     std::fs::File::open(path)
@@ -43,7 +32,7 @@ fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
     if bytes.len() as u64 > bytes_max {
         return Err(format!("{shown} is larger than {bytes_max} bytes"));
     }
-    Ok(bytes)
+    encoding::decode(&bytes).map_err(|error| format!("{shown}: {error}"))
 }
 
 /// Warns if every user of this host can read a file that contains a secret, once for each file.
@@ -186,12 +175,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_comment_in_another_encoding_is_an_error_only_for_the_strict_reader() {
+    fn the_error_for_another_encoding_names_the_file_and_the_line() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), b"a = 1\r\n# \xfc").unwrap();
-        assert_eq!(read(file.path(), 99).unwrap(), "a = 1\n# \u{fffd}");
-        let error = read_strictly(file.path(), 99).unwrap_err();
-        assert!(error.contains("not UTF-8 in line 2"), "{error}");
+        let path = file.path().display();
+        let expected = format!("{path}: line 2: the text is not valid UTF-8; save it as UTF-8");
+        assert_eq!(read(file.path(), 99), Err(expected));
     }
 
     /// A changed file takes effect within a second, and a broken one changes nothing.

@@ -190,7 +190,7 @@ fn needs_restart(old: &PipelineView, new: &PipelineView) -> bool {
 
 /// Reads and checks a file. Without the field `name`, the pipeline has the name of the file.
 pub fn read(path: &Path) -> Result<(Name, PipelineSpec)> {
-    let text = files::read_strictly(path, FILE_BYTES_MAX).map_err(Error::config)?;
+    let text = files::read(path, FILE_BYTES_MAX).map_err(Error::config)?;
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
     let read = || -> Result<_, Box<dyn std::error::Error>> {
         let detail = |error: QueueError| error.detail;

@@ -130,7 +130,7 @@ fn read(path: &Path) -> Result<Definitions, String> {
     if path.try_exists().is_ok_and(|exists| !exists) {
         return Ok(Definitions::new());
     }
-    let text = files::read_strictly(path, FANOUTS_FILE_BYTES_MAX)?;
+    let text = files::read(path, FANOUTS_FILE_BYTES_MAX)?;
     serde_json::from_str(&text).map_err(|error| format!("{}: {error}", path.display()))
 }
 

@@ -30,7 +30,7 @@ pub(super) struct Loaded {
 /// Reads a file and checks the definitions. This blocks the thread.
 pub(super) fn load(path: &Path) -> Result<Loaded, String> {
     let refuse = |problem: String| format!("{}: {problem}", path.display());
-    let text = files::read_strictly(path, FANOUTS_FILE_BYTES_MAX)?;
+    let text = files::read(path, FANOUTS_FILE_BYTES_MAX)?;
     let toml = path
         .extension()
         .is_some_and(|ending| ending.eq_ignore_ascii_case("toml"));

@@ -120,7 +120,7 @@ impl CertFiles {
             .own
             .as_ref()
             .ok_or_else(|| TlsError::new("a certificate and its private key are required"))?;
-        let text = files::read(key, FILE_BYTES_MAX).map_err(TlsError)?;
+        let text = read_pem(key)?;
         // The parser's error contains no part of the text.
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| {
             TlsError(format!(
@@ -262,8 +262,16 @@ impl Validity {
     }
 }
 
+/// Reads a file. If it is no text, the error names the likely cause.
+fn read_pem(path: &Path) -> Result<String, TlsError> {
+    files::read(path, FILE_BYTES_MAX).map_err(|problem| match std::fs::File::open(path) {
+        Ok(_) => TlsError(format!("{problem}; it must be PEM, not DER or PKCS #12")),
+        Err(_) => TlsError(problem),
+    })
+}
+
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = files::read(path, FILE_BYTES_MAX).map_err(TlsError)?;
+    let text = read_pem(path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
@@ -280,6 +288,16 @@ mod tests {
     use super::*;
     use crate::tls::certs::CertificateAuthority;
     use crate::types::{Name, NodeId};
+
+    #[test]
+    fn the_error_for_a_certificate_in_der_asks_for_pem() {
+        let authority = CertificateAuthority::create(&Name::new("c").unwrap()).unwrap();
+        let der = CertificateDer::from_pem_slice(authority.issued().cert.as_bytes()).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), der).unwrap();
+        let error = certificates(file.path()).unwrap_err().to_string();
+        assert!(error.contains("must be PEM, not DER"), "{error}");
+    }
 
     /// The warning comes before the certificate expires, and not for a new one, however short its validity is.
     #[test]
