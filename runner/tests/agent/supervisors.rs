@@ -128,23 +128,3 @@ async fn the_work_directory_of_another_user_can_be_below_a_private_one() {
     let is_done = matches!(&settlement, Settlement::Complete(done) if done.result == "7");
     assert!(is_done, "{settlement:?}");
 }
-
-#[tokio::test]
-async fn a_helper_of_an_earlier_version_is_started_for_each_command() {
-    let mut bench = Bench::new(10_000, SCRIPT);
-    let (refusals, helper) = (
-        bench.path("refusals"),
-        bench.config.helper.as_mut().unwrap(),
-    );
-    let script = format!(
-        r#"test "$1" = pool && echo >> '{}' && exit 2; exec "$0" "$@""#,
-        refusals.display()
-    );
-    let program = std::mem::replace(&mut helper.program, "/bin/sh".into());
-    helper.args = vec!["-c".into(), script.into(), program.into()];
-    let agent = bench.start();
-    let (first, second) = (run(&bench, "echo 1").await, run(&bench, "echo 2").await);
-    assert!(first.0 != second.0 && second.1 == "2");
-    assert_eq!(std::fs::read_to_string(refusals).unwrap(), "\n");
-    bench.finish(agent).await;
-}

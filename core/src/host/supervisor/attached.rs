@@ -3,8 +3,6 @@
 //!
 //! Its supervisor also reports `stopped N` when signal N pauses it, `stopped 0` when it continues, and `left N` before the exit if
 //! it has to kill N other processes. The command starts without blocked signals.
-//!
-//! A variable selects this mode, and not an argument, so that the supervisor of an earlier version still runs the command.
 
 use super::{Supervised, children, inbox};
 use nix::sys::signal::{Signal, kill, killpg};

@@ -8,7 +8,7 @@ pub use super::inbox::Launch;
 
 use super::control_group::ControlGroup;
 use super::inbox::START;
-use super::{EXIT_USAGE, EXTEND_INTERVAL, Helper, Isolation, POOL, Supervised};
+use super::{EXTEND_INTERVAL, Helper, Isolation, POOL, Supervised};
 use crate::types::MonoInstant;
 use crate::{codec, lock};
 use rustix::process::{Signal, kill_process};
@@ -16,7 +16,6 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// The idle supervisors for one kind of command. They are no more than the commands that have run at the same time.
@@ -25,8 +24,6 @@ pub struct Pool {
     helper: Helper,
     isolation: Isolation,
     idle: Mutex<Vec<Supervised>>,
-    /// Set if the helper rejects the arguments, as those of earlier versions do.
-    is_unsupported: AtomicBool,
 }
 
 impl Pool {
@@ -36,7 +33,6 @@ impl Pool {
             helper,
             isolation,
             idle: Mutex::default(),
-            is_unsupported: AtomicBool::new(false),
         })
     }
 
@@ -51,6 +47,7 @@ impl Pool {
         files: [OwnedFd; 2],
     ) -> io::Result<Lent> {
         let Some(mut supervised) = self.take().await else {
+            // This supervisor has the variables of the command, and writes the cause of its failure to that output.
             let mut command = self.helper.command(&launch.argv, deadline, self.isolation);
             let [stdout, stderr] = files;
             command.current_dir(launch.dir).env_clear().envs(launch.env);
@@ -73,9 +70,6 @@ impl Pool {
         if let Some(supervised) = idle.find(Supervised::is_running) {
             return Some(supervised);
         }
-        if self.is_unsupported.load(Ordering::Relaxed) {
-            return None;
-        }
         let mut command = tokio::process::Command::new(&self.helper.program);
         command.args(&self.helper.args);
         command.arg(POOL).arg(self.isolation.to_argument());
@@ -84,9 +78,7 @@ impl Pool {
         new.is_idle = matches!(new.next_report().await, Ok(("idle", _)));
         if !new.is_idle {
             new.kill();
-            let status = new.supervisor.wait().await.ok()?;
-            let is_rejected = status.code() == Some(EXIT_USAGE.into());
-            self.is_unsupported.store(is_rejected, Ordering::Relaxed);
+            let _ = new.supervisor.wait().await;
             return None;
         }
         Some(new)
