@@ -34,7 +34,7 @@ pub use host::signals;
 #[cfg(feature = "supervisor")]
 pub use host::supervisor;
 pub use host::{
-    background, buckets, clock, encoding, files, output, random, standalone, system, trace,
+    background, buckets, clock, draft, encoding, files, output, random, standalone, system, trace,
 };
 #[cfg(any(feature = "replica", feature = "server"))]
 use net::connections;

@@ -3,6 +3,7 @@
 pub mod background;
 pub mod buckets;
 pub mod clock;
+pub mod draft;
 pub mod encoding;
 pub mod files;
 #[cfg(any(feature = "replica", feature = "server"))]

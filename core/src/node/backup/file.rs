@@ -2,13 +2,14 @@
 
 use super::BackupHeader;
 use super::check::checked;
+use crate::draft::{self, Draft};
 use crate::error::{Code, Error};
 use crate::service::BackupStream;
 use crate::types::ClusterId;
 use futures::TryStreamExt as _;
 use std::io;
 use std::path::{Path, PathBuf};
-use tokio::fs::{self, File, OpenOptions};
+use tokio::fs::{self, File};
 use tokio::io::AsyncWriteExt as _;
 
 /// The prefix of the file names of incomplete backups.
@@ -72,11 +73,8 @@ pub async fn save(backup: BackupStream, target: &Path) -> Result<(PathBuf, Backu
     let target = std::path::absolute(target).map_err(failed)?;
     let dir = target.parent().filter(|_| !is_directory).unwrap_or(&target);
     let temporary = dir.join(format!("{INCOMPLETE}{:016x}", rand::random::<u64>()));
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(&temporary).await.map_err(failed)?;
-    // Removes the temporary file after an error. After a successful rename, the removal fails harmlessly.
-    let _remove = scopeguard::guard(temporary.clone(), |path| drop(std::fs::remove_file(path)));
+    let draft = Draft::create(&temporary, draft::PRIVATE).map_err(failed)?;
+    let mut file = File::from_std(draft.file().try_clone().map_err(failed)?);
     let (header, mut backup) = checked(backup).await?;
     let mut unsynced = 0;
     while let Some(chunk) = backup.try_next().await? {
@@ -89,12 +87,17 @@ pub async fn save(backup: BackupStream, target: &Path) -> Result<(PathBuf, Backu
     }
     sync(&mut file).await.map_err(failed)?;
 
-    let mut path = match is_directory {
-        true => dir.join(name(&header)),
-        false => target.clone(),
+    let mut path = if is_directory {
+        dir.join(name(&header))
+    } else {
+        target.clone()
     };
     path.as_mut_os_string().push(header.name_suffix());
-    fs::rename(&temporary, &path).await.map_err(failed)?;
+    let to = path.clone();
+    let renamed = tokio::task::spawn_blocking(move || draft.rename(&to)).await;
+    renamed
+        .map_err(|error| failed(error.into()))?
+        .map_err(failed)?;
     let dir = File::open(dir).await.map_err(failed)?;
     dir.sync_all().await.map_err(failed)?;
     header.stored_at(path)
