@@ -17,10 +17,10 @@ let source, timer;
 
 function duration(ms) {
   const s = Math.floor(ms / 1000);
-  const pair = (large, unit, small, rest) => `${Math.floor(large)} ${unit}` + (small >= 1 ? ` ${Math.floor(small)} ${rest}` : "");
-  if (s < 60) return `${s} s`;
-  if (s < 3600) return pair(s / 60, "min", s % 60, "s");
-  if (s < 86400) return pair(s / 3600, "h", (s / 60) % 60, "min");
+  const pair = (large, unit, small, rest) => Math.floor(large) + unit + (small >= 1 ? `${Math.floor(small)}`.padStart(2, "0") + rest : "");
+  if (s < 60) return `${s}s`;
+  if (s < 3600) return pair(s / 60, "m", s % 60, "s");
+  if (s < 86400) return pair(s / 3600, "h", (s / 60) % 60, "m");
   return pair(s / 86400, "d", (s / 3600) % 24, "h");
 }
 
@@ -30,7 +30,7 @@ function count() {
     const passed = performance.now() - arrivals.get(element);
     const { since, until } = element.dataset;
     const left = until - passed;
-    let text = left < 60000 ? `${(left / 1000).toFixed(1)} s` : duration(left);
+    let text = left < 60000 ? `${(left / 1000).toFixed(1)}s` : duration(left);
     // A deadline that has passed may have been renewed since the last update.
     if (isStale() || left < 0) text = "unknown";
     if (since !== undefined) text = duration(Number(since) + (isStale() ? 0 : passed));

@@ -1,4 +1,4 @@
-//! The variables that configure buckets. The bucket of a context has its own, and all others use the environment.
+//! The URLs of buckets, and their variables. The bucket of a context has its own, and all others use the environment.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -19,6 +19,11 @@ impl ContextBucket {
     pub fn select(&self) {
         OF_PROCESS.get_or_init(|| self.clone());
     }
+}
+
+/// Whether a text is the URL of a bucket of S3, Google Cloud Storage or Azure.
+pub fn is_url(text: &str) -> bool {
+    matches!(text.split_once("://"), Some(("s3" | "gs" | "az", _)))
 }
 
 /// Returns a variable for the bucket at `url`, given the context that this process has selected.

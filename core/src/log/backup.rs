@@ -253,7 +253,7 @@ mod tests {
     fn the_format_does_not_change() {
         let bytes = frames(5).concat();
         assert_eq!(read(&bytes), Ok(vec![vec![1], vec![2, 3]]));
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(&bytes);
         assert_eq!(hex, GOLDEN, "old backups would not be readable");
     }
 

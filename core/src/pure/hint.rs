@@ -195,7 +195,7 @@ mod tests {
         for (hint, text) in [
             (
                 Hint::command("", ["pipeline", "work", "Ada's films.toml"], ", or wait"),
-                r"`quorate pipeline work 'Ada'\''s films.toml'`, or wait",
+                r#"`quorate pipeline work "Ada's films.toml"`, or wait"#,
             ),
             (
                 Hint::setting("set", "blobs", "first"),

@@ -1,7 +1,7 @@
 //! Formats text, and makes text from clients, jobs and servers safe to show in terminals and logs.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
-use std::fmt::Write as _;
+use bytesize::{ByteSize, ParseOptions};
 
 /// Whether a character controls the terminal, or changes the order in which it shows other characters.
 pub fn is_control(c: char) -> bool {
@@ -27,12 +27,8 @@ pub fn printable(text: &str) -> String {
 
 /// Returns a word as a POSIX shell needs it.
 pub fn shell_word(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(word);
+    quoted.expect("only a NUL can be refused").into_owned()
 }
 
 /// Replaces the line ends CRLF and CR by LF.
@@ -60,12 +56,52 @@ pub fn count(number: impl Into<u64>, noun: &str) -> String {
 
 /// Returns two lowercase hexadecimal digits for each byte.
 pub fn hex(bytes: &[u8]) -> String {
-    let mut hex = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a String cannot fail.
-        let _ = write!(hex, "{byte:02x}");
+    hex::encode(bytes)
+}
+
+/// Returns a number of bytes with a unit and at most one decimal: `512 B`, `1.5 KiB`, `8 GiB`.
+pub fn size(bytes: u64) -> String {
+    let text = ByteSize(bytes).display().iec().to_string();
+    text.replace(".0 ", " ")
+}
+
+/// Parses a number of bytes: `4096`, `64KiB`, `1.5GiB`, `10 MB`.
+///
+/// # Errors
+/// The text is no size, is ambiguous like `1G` and `1.500`, or is too large.
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    let invalid = || format!("{text:?} is not a size; write it as 4096, 64KiB, 1.5GiB or 10MB");
+    let without_unit = text.trim().trim_end_matches(['B', 'b', ' ']);
+    if !without_unit.ends_with(char::is_alphabetic) {
+        // The library would drop the fraction of a byte.
+        return without_unit.parse().map_err(|_| invalid());
     }
-    hex
+    let parser = ParseOptions::default().reject_short_units();
+    match parser.parse(text.strip_prefix('+').unwrap_or(text)) {
+        // The library saturates.
+        Ok(ByteSize(u64::MAX)) => Err("the number is too large".to_owned()),
+        Ok(ByteSize(bytes)) => Ok(bytes),
+        Err(_) => Err(invalid()),
+    }
+}
+
+/// Returns milliseconds with at most two units, rounded down and as an option accepts them: `7ms`, `1.2s`, `59s`, `6m26s`, `2h`.
+/// The script of the dashboard, `core/assets/live.js`, has the same rules.
+pub fn duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    let (large, large_unit, small, small_unit) = match seconds {
+        0 => return format!("{ms}ms"),
+        1..10 => return format!("{}s", (ms / 100) as f64 / 10.0),
+        10..60 => return format!("{seconds}s"),
+        60..3_600 => (seconds / 60, 'm', seconds % 60, 's'),
+        3_600..86_400 => (seconds / 3_600, 'h', seconds / 60 % 60, 'm'),
+        _ => (seconds / 86_400, 'd', seconds / 3_600 % 24, 'h'),
+    };
+    if small == 0 {
+        format!("{large}{large_unit}")
+    } else {
+        format!("{large}{large_unit}{small:02}{small_unit}")
+    }
 }
 
 #[cfg(test)]
@@ -76,6 +112,38 @@ mod tests {
     fn a_noun_is_singular_only_after_1() {
         let counts = [0_u32, 1, 2].map(|number| count(number, "job"));
         assert_eq!(counts, ["0 jobs", "1 job", "2 jobs"]);
+    }
+
+    #[test]
+    fn sizes_and_durations_are_short() {
+        let sizes = [0, 1_023, 1_536, (1 << 20) - 1, 8 << 30].map(size);
+        assert_eq!(sizes, ["0 B", "1023 B", "1.5 KiB", "1 MiB", "8 GiB"]);
+        let short = [0, 7, 1_000, 1_250, 59_999].map(duration);
+        assert_eq!(short, ["0ms", "7ms", "1s", "1.2s", "59s"]);
+        let long = [61_000, 300_000, 3_700_000, 7_200_000, 90_000_000].map(duration);
+        assert_eq!(long, ["1m01s", "5m", "1h01m", "2h", "1d01h"]);
+    }
+
+    #[test]
+    fn a_size_is_exact_or_refused() {
+        for (text, bytes) in [
+            ("7", 7),
+            ("7B", 7),
+            ("64KiB", 64 << 10),
+            ("+3MiB", 3 << 20),
+            ("1.5GiB", 3 << 29),
+            ("1.5 GiB", 3 << 29),
+            ("16777215TiB", 16_777_215 << 40),
+            ("10MB", 10_000_000),
+            ("18446744073709551615", u64::MAX),
+        ] {
+            assert_eq!(parse_size(text), Ok(bytes), "{text}");
+        }
+        let too_large = ["16777216TiB", "18446744073709551616"];
+        let ambiguous = ["1G", "1.500", "0.5B", "1,5GiB"];
+        for text in [&["", "KiB", "-1", "1XiB"][..], &too_large, &ambiguous].concat() {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
     }
 
     #[test]

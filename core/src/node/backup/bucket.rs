@@ -58,7 +58,7 @@ impl BucketLocation {
     /// The URL or a variable is invalid, or this program cannot use buckets.
     pub fn open(location: &Path) -> Result<Option<Self>, String> {
         let url = location.to_str().unwrap_or_default();
-        if !matches!(url.split_once("://"), Some(("s3" | "gs" | "az", _))) {
+        if !crate::buckets::is_url(url) {
             return Ok(None);
         }
         let open = OPEN.get().ok_or(

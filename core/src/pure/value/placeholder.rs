@@ -6,7 +6,6 @@
 
 use super::{Value, ValueRef};
 use bytes::Bytes;
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 /// The bytes of the value follow.
@@ -47,11 +46,8 @@ pub(super) fn of_text(value: &Value) -> Arc<str> {
     let Value::Stored(stored) = value else {
         return String::from_utf8_lossy(&of(value)).into();
     };
-    let mut text = char::from(STORED_AS_TEXT).to_string();
-    for byte in stored.to_bytes() {
-        write!(text, "{byte:02x}").expect("a string accepts all writes");
-    }
-    text.into()
+    let digits = hex::encode(stored.to_bytes());
+    format!("{}{digits}", char::from(STORED_AS_TEXT)).into()
 }
 
 impl Field<'_> {
@@ -72,10 +68,7 @@ impl Field<'_> {
     pub fn reference(&self) -> Option<ValueRef> {
         match self.content().split_first()? {
             (&STORED, bytes) => ValueRef::from_bytes(bytes),
-            (&STORED_AS_TEXT, digits) => {
-                let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-                ValueRef::from_bytes(&digits.chunks(2).map(byte).collect::<Option<Vec<_>>>()?)
-            }
+            (&STORED_AS_TEXT, digits) => ValueRef::from_bytes(&hex::decode(digits).ok()?),
             _ => None,
         }
     }

@@ -182,7 +182,7 @@ mod tests {
             .for_each(|op| codec::encode_into(op, &mut encoded));
         let payload = assemble(&header, &encoded);
         assert_eq!(decode::<u32>(&payload), Ok(Entry { header, ops }));
-        let hex: String = payload.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(&payload);
         assert_eq!(
             hex, GOLDEN,
             "the format on disk changed: old logs would not be readable"

@@ -1,7 +1,7 @@
 //! Formats numbers and times for pages and hints.
 
-use crate::clock;
 use crate::types::LogTime;
+use crate::{clock, text};
 use std::fmt;
 
 /// Markup, which templates do not escape. Only the module `dashboard` and templates create it, so it contains no unescaped input.
@@ -51,38 +51,23 @@ pub trait Number {
         })
     }
 
-    /// Returns milliseconds with at most two units: `6 min 26 s`. The script of the pages, `core/assets/live.js`, has the same
-    /// rules.
+    /// Returns milliseconds: `6m26s`.
     fn duration(&self) -> String {
-        let (ms, s) = (self.whole(), self.whole() / 1000);
-        let (large, unit, small, rest) = match s {
-            0 => return format!("{ms} ms"),
-            1..60 => return format!("{} s", (ms / 100) as f64 / 10.0),
-            60..3_600 => (s / 60, "min", s % 60, "s"),
-            3_600..86_400 => (s / 3_600, "h", s / 60 % 60, "min"),
-            _ => (s / 86_400, "d", s / 3_600 % 24, "h"),
-        };
-        match small {
-            0 => format!("{large} {unit}"),
-            _ => format!("{large} {unit} {small} {rest}"),
-        }
+        text::duration(self.whole())
     }
 
-    /// Returns microseconds: `6.1 ms`.
+    /// Returns microseconds: `6.1ms`.
     fn micros(&self) -> String {
         match self.whole() {
-            us @ ..1_000 => format!("{} ms", (us / 10) as f64 / 100.0),
-            us @ ..10_000 => format!("{} ms", (us / 100) as f64 / 10.0),
+            us @ ..1_000 => format!("{}ms", (us / 10) as f64 / 100.0),
+            us @ ..10_000 => format!("{}ms", (us / 100) as f64 / 10.0),
             us => (us / 1000).duration(),
         }
     }
 
     /// Returns bytes: `4.5 GiB`.
     fn size(&self) -> String {
-        let power = (self.whole().max(1).ilog2() / 10).min(4);
-        let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
-        let tenths = self.whole() as f64 * 10.0 / (1_u64 << (10 * power)) as f64;
-        format!("{} {unit}", tenths.round() / 10.0)
+        text::size(self.whole())
     }
 
     /// Returns its share of a total: `97.1%`. It rounds down, so that only the whole is 100%.
@@ -149,7 +134,7 @@ impl Instant for LogTime {
 
     fn age(&self) -> Html {
         let ms = Self(clock::wall_ms()).saturating_ms_since(*self);
-        let text = (ms / 1000 * 1000).duration().replace("0 ms", "0 s");
+        let text = (ms / 1000 * 1000).duration().replace("0ms", "0s");
         Html(format!(r#"<span data-since="{ms}">{text}</span>"#))
     }
 }
@@ -175,10 +160,8 @@ mod tests {
     fn numbers_are_short_and_exact_enough() {
         let numbers = [0_u64, 999, 1_000, 123_456, 1_234_567].map(|it| it.number());
         assert_eq!(numbers, ["0", "999", "1,000", "123,456", "1,234,567"]);
-        let durations = [4_u64, 1_000, 12_950, 386_000, 7_200_000].map(|it| it.duration());
-        assert_eq!(durations, ["4 ms", "1 s", "12.9 s", "6 min 26 s", "2 h"]);
-        let sizes = [0_u64, 1_536, 8 << 30].map(|it| it.size());
-        assert_eq!(sizes, ["0 B", "1.5 KiB", "8 GiB"]);
+        let latencies = [220_u64, 6_150, 12_950].map(|us| us.micros());
+        assert_eq!(latencies, ["0.22ms", "6.1ms", "12ms"]);
         assert_eq!(99_999_u64.share_of(100_000_u64), "99.9%");
     }
 

@@ -86,12 +86,9 @@ mod tests {
         for (step, expected) in [
             (
                 -minutes,
-                "30 d early. This ends in about 60 d, at 2027-02-14T",
+                "30d early. This ends in about 60d, at 2027-02-14T",
             ),
-            (
-                minutes,
-                "30 d late. This ends in about 30 d, at 2027-03-16T",
-            ),
+            (minutes, "30d late. This ends in about 30d, at 2027-03-16T"),
         ] {
             let found = hints_after_step(step).await;
             assert!(found.contains(expected), "{found}");

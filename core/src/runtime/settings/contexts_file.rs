@@ -186,8 +186,8 @@ impl Entry {
                 .get(key)
                 .is_some_and(|it| it.starts_with(with))
         };
-        let has_bucket = ["s3://", "gs://", "az://"].map(|it| begins("blobs", it));
-        let has_bucket = has_bucket.contains(&true);
+        let blobs = self.settings.get("blobs");
+        let has_bucket = blobs.is_some_and(|url| crate::buckets::is_url(url));
         let rules = [
             (
                 !self.settings.contains_key("servers") && !self.settings.contains_key("store"),

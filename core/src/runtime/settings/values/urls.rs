@@ -1,6 +1,7 @@
 //! URLs. Only that of a store may contain a credential, and credentials are never displayed.
 
 use super::{Address, Value};
+use crate::buckets;
 use crate::runtime::settings::Release;
 use crate::text::list_items;
 use std::path::PathBuf;
@@ -88,8 +89,7 @@ impl Value for BlobsUrl {
         if text.contains('@') || shown != text {
             return Err(format!("{shown:?} contains a credential; remove it"));
         }
-        let is_bucket = matches!(text.split_once("://"), Some(("s3" | "gs" | "az", _)));
-        if is_bucket || text.starts_with("file:///") {
+        if buckets::is_url(text) || text.starts_with("file:///") {
             return Ok(Self(text.to_owned()));
         }
         Err(format!(
@@ -148,7 +148,7 @@ impl Value for BackupLocation {
         match text.split_once("://") {
             None => Ok(Self(text.into())),
             Some(("file", path)) if path.starts_with('/') => Ok(Self(path.into())),
-            Some(("s3" | "gs" | "az", _)) => BlobsUrl::parse(text).map(|url| Self(url.0.into())),
+            Some(_) if buckets::is_url(text) => BlobsUrl::parse(text).map(|url| Self(url.0.into())),
             Some(_) => Err(format!(
                 "{:?} is not supported; use a path, file:///absolute/path, or s3://, gs:// or az://bucket/prefix/",
                 Self::show(text)
@@ -223,6 +223,7 @@ fn redact(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::buckets;
 
     #[test]
     fn servers_get_a_scheme_and_display_no_credential() {
