@@ -54,7 +54,9 @@ pub mod report {
             ShardReport,
         },
         pool::{TargetHealth, TargetView},
-        root::{AttemptEntry, Envelope, Explanation, ShardEntry, ShardView, TargetsView},
+        root::{
+            AttemptEntry, Envelope, Explanation, FailedRequest, ShardEntry, ShardView, TargetsView,
+        },
     };
 }
 

@@ -20,8 +20,6 @@ pub const NO_PROVIDER: &str = "no worker provides";
 pub const IS_QUARANTINED: &str = "is quarantined";
 /// Is in the stored error with which a worker returns the job of a stage whose command it does not have.
 const OTHER_FILE: &str = "the file of this worker differs";
-/// Precedes the message of a leaf in the report of its shard.
-const LEAF_FAILED: &str = "the leaf failed: ";
 
 /// Whether the stored error of an attempt says that the job has never reached its worker.
 pub fn is_not_delivered(error: &str) -> bool {
@@ -61,16 +59,4 @@ pub fn lack_in(reason: &str) -> Option<Lack> {
 /// Whether a reason with the rule `quarantine` is about a quarantined worker, and not about one that still receives jobs.
 pub fn is_quarantined(reason: &str) -> bool {
     reason.contains(IS_QUARANTINED)
-}
-
-/// Returns the first message of a leaf in the description of a failed request or shard, or else the whole description.
-pub fn leaf_message(description: &str) -> &str {
-    let Some((_, rest)) = description.split_once(LEAF_FAILED) else {
-        return description;
-    };
-    // The description of a request has each message in parentheses.
-    let ends = ["), shard ", "). "]
-        .into_iter()
-        .filter_map(|end| rest.find(end));
-    &rest[..ends.min().unwrap_or(rest.len())]
 }

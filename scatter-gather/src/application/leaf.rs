@@ -81,7 +81,7 @@ async fn call(leaf: &Arc<dyn Leaf>, request: LeafRequest) -> Result<LeafAnswer, 
         LeafError::Busy => {
             Error::new(Code::OverQuota, error.to_string()).retry_after_ms(RETRY_AFTER_MS)
         }
-        LeafError::Failed(_) => Error::internal(error.to_string()),
+        LeafError::Failed(message) => Error::internal(message),
         LeafError::Refused(_) => Error::invalid(error.to_string()),
     })
 }

@@ -129,6 +129,8 @@ pub struct CallError {
     pub reason: Reason,
     /// A description.
     pub detail: String,
+    /// The message with which the leaf itself has reported its failure.
+    pub leaf_error: Option<String>,
 }
 
 impl CallError {
@@ -137,6 +139,7 @@ impl CallError {
         Self {
             reason,
             detail: detail.into(),
+            leaf_error: None,
         }
     }
 

@@ -25,12 +25,15 @@ pub(super) async fn call(
         body: call.body.clone(),
     };
     let answer = leaf::call(leaf, request).await.map_err(|error| {
-        let reason = match error {
-            LeafError::Busy => Reason::Pushback,
-            LeafError::Failed(_) => Reason::Status(500),
-            LeafError::Refused(_) => Reason::Status(400),
-        };
-        CallError::new(reason, error.to_string())
+        let detail = error.to_string();
+        match error {
+            LeafError::Busy => CallError::new(Reason::Pushback, detail),
+            LeafError::Failed(message) => CallError {
+                leaf_error: Some(message),
+                ..CallError::new(Reason::Status(500), detail)
+            },
+            LeafError::Refused(_) => CallError::new(Reason::Status(400), detail),
+        }
     })?;
     if answer.body.len() as u64 > call.reply_bytes {
         return Err(CallError::too_large(call.reply_bytes));

@@ -3,10 +3,10 @@
 use super::fanout::{Fanout, ReplicaMap};
 use crate::Warning;
 use crate::gather::{
-    AttemptId, CallKind, Counts, Covered, GatherReport, MapId, Reason, Replica, ShardIndex,
-    ShardOutcome,
+    AttemptId, CallKind, Counts, Covered, GatherReport, MapId, Replica, ShardIndex, ShardOutcome,
 };
 use crate::merge::{MergeSpec, Merged, is_json, may_be_json};
+use crate::pool::CallError;
 use crate::warning::{SAME_CODE_MAX, Warnings};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -50,8 +50,8 @@ pub(super) struct RequestRecord {
     pub(super) started: MonoInstant,
     /// The calls, indexed by attempt.
     pub(super) calls: Vec<CallRecord>,
-    /// Descriptions of failed calls.
-    pub(super) details: Vec<(AttemptId, String)>,
+    /// The errors of failed calls.
+    pub(super) failures: Vec<(AttemptId, CallError)>,
     /// What leaves have said about a wrong request. It can quote that request, so only its caller sees it, in the explanation.
     pub(super) complaints: Vec<(AttemptId, String)>,
 }
@@ -83,6 +83,10 @@ pub struct ShardEntry {
     /// A description of the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
+    /// The text of [`LeafError::Failed`](crate::LeafError::Failed), if the last failed call has returned that, in this process or
+    /// over gRPC. JSON has it only as a part of `detail`.
+    #[serde(skip)]
+    pub leaf_error: Option<String>,
     /// Whether the shard was merged although its own answer is partial.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
@@ -278,9 +282,9 @@ impl Answer {
 
 impl RequestRecord {
     /// Records the failure of a call.
-    pub(super) fn failed(&mut self, attempt: AttemptId, reason: Reason, detail: String) {
-        self.calls[attempt.index()].outcome = reason.as_str();
-        self.details.push((attempt, detail));
+    pub(super) fn failed(&mut self, attempt: AttemptId, error: CallError) {
+        self.calls[attempt.index()].outcome = error.reason.as_str();
+        self.failures.push((attempt, error));
     }
 
     /// Returns the position of a shard in the map. It differs from `shard` if the request calls only some of the shards.
@@ -295,31 +299,29 @@ impl RequestRecord {
     }
 
     pub(super) fn shards(&self, report: &GatherReport) -> Vec<ShardEntry> {
-        let mut details: Vec<Option<&String>> = vec![None; self.shards.len()];
-        for (attempt, detail) in &self.details {
-            details[self.calls[attempt.index()].shard.index()] = Some(detail);
+        let mut last_errors = vec![None; self.shards.len()];
+        for (attempt, error) in &self.failures {
+            last_errors[self.calls[attempt.index()].shard.index()] = Some(error);
         }
-        let entry =
-            |(shard, (report, detail)): (u32, (&crate::gather::ShardReport, Option<&String>))| {
-                let merged = report.outcome == ShardOutcome::Merged;
-                let shard = ShardIndex(shard);
-                ShardEntry {
-                    shard: Arc::clone(self.fanout.shard_id(self.map_position(shard))),
-                    outcome: Cow::Borrowed(report.outcome.as_str()),
-                    reason: report.reason.map(|reason| Cow::Borrowed(reason.as_str())),
-                    detail: detail.filter(|_| !merged).cloned(),
-                    partial: report.partial,
-                    replica: report
-                        .replica
-                        .and_then(|replica| self.replica(shard, replica)),
-                    attempts: report.attempts,
-                    elapsed_ms: ms(report.elapsed),
-                }
-            };
-        (0..)
-            .zip(report.shards.iter().zip(details))
-            .map(entry)
-            .collect()
+        let entries = (0..).zip(&report.shards).map(|(index, report)| {
+            let shard = ShardIndex(index);
+            let is_merged = report.outcome == ShardOutcome::Merged;
+            let error = last_errors[shard.index()].filter(|_| !is_merged);
+            ShardEntry {
+                shard: Arc::clone(self.fanout.shard_id(self.map_position(shard))),
+                outcome: Cow::Borrowed(report.outcome.as_str()),
+                reason: report.reason.map(|reason| Cow::Borrowed(reason.as_str())),
+                detail: error.map(|error| error.detail.clone()),
+                leaf_error: error.and_then(|error| error.leaf_error.clone()),
+                partial: report.partial,
+                replica: report
+                    .replica
+                    .and_then(|replica| self.replica(shard, replica)),
+                attempts: report.attempts,
+                elapsed_ms: ms(report.elapsed),
+            }
+        });
+        entries.collect()
     }
 
     pub(super) fn explanation(&self, report: &GatherReport) -> Explanation {
@@ -345,8 +347,8 @@ impl RequestRecord {
             detail: None,
         });
         let mut entries: Vec<AttemptEntry> = entries.collect();
-        for (attempt, detail) in &self.details {
-            entries[attempt.index()].detail = Some(detail.clone());
+        for (attempt, error) in &self.failures {
+            entries[attempt.index()].detail = Some(error.detail.clone());
         }
         for (attempt, complaint) in &self.complaints {
             let detail = entries[attempt.index()].detail.get_or_insert_default();

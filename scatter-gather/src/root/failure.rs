@@ -19,13 +19,15 @@ const DETAIL_CHARS_MAX: usize = 200;
 pub(super) const FIRST_DETAIL_CHARS_MAX: usize = 600;
 
 /// A request without an answer.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
 #[cfg_attr(
     not(feature = "server"),
-    allow(dead_code, reason = "the library returns only the error")
+    allow(dead_code, reason = "only the API sends warnings and rejections")
 )]
-pub(crate) struct FailedRequest {
-    pub(crate) error: Error,
+pub struct FailedRequest {
+    /// The reason why the request has failed.
+    pub error: Error,
     pub(crate) warnings: Warnings,
     /// The response of the first shard, if all shards have rejected the request alike.
     pub(crate) rejection: Option<Box<Reply>>,
@@ -42,6 +44,12 @@ impl FailedRequest {
             rejection: None,
             calls: None,
         })
+    }
+
+    /// Returns the outcome of each shard, or nothing if the request was refused before any call.
+    pub fn shards(&self) -> Vec<ShardEntry> {
+        let calls = self.calls.as_ref();
+        calls.map_or_else(Vec::new, |(record, report)| record.shards(report))
     }
 
     /// Returns the reports of the shards and of the calls, as an envelope has them.

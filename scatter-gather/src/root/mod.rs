@@ -23,7 +23,7 @@ mod warning_log;
 pub use activity::{ActivityView, IncompleteRequest};
 pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};
 #[cfg(feature = "server")]
-pub(crate) use failure::FailedRequest;
+pub use failure::FailedRequest;
 pub use fanout::{Fanout, ShardView, TargetsView};
 pub use leaf::ENVELOPE;
 #[cfg(feature = "server")]

@@ -256,7 +256,7 @@ impl<'a> Run<'a> {
                 fanout: Arc::clone(fanout),
                 replicas: Arc::clone(replicas),
                 calls: Vec::with_capacity(shards.len()),
-                details: Vec::new(),
+                failures: Vec::new(),
                 complaints: Vec::new(),
                 shards,
                 started,
@@ -369,8 +369,8 @@ impl GatherHandler for Run<'_> {
         if rejected.reason.retryable() {
             target.record_invalid_answer();
         }
-        self.record
-            .failed(attempt, rejected.reason, rejected.detail);
+        let error = CallError::new(rejected.reason, rejected.detail);
+        self.record.failed(attempt, error);
         Err(rejected.reason)
     }
 
@@ -384,7 +384,7 @@ impl GatherHandler for Run<'_> {
             Reason::TooLarge => "the answers of the nodes list too many leaves",
             _ => "the node's report of its leaves is inconsistent",
         };
-        self.record.failed(attempt, reason, detail.to_owned());
+        self.record.failed(attempt, CallError::new(reason, detail));
     }
 }
 
@@ -427,7 +427,7 @@ impl CallHandler for Run<'_> {
             self.record.complaints.push((attempt, text));
         }
         self.rejection.call_failed(fanout, shard, reason, reply);
-        self.record.failed(attempt, reason, error.detail);
+        self.record.failed(attempt, error);
         Input::Failed { attempt, reason }
     }
 

@@ -65,9 +65,9 @@ impl Spans {
         }
         self.request
             .set("quorate.complete", || *verdict == Verdict::Complete);
-        for (attempt, detail) in &record.details {
+        for (attempt, error) in &record.failures {
             let outcome = record.calls[attempt.index()].outcome;
-            self.calls[attempt.index()].fail(outcome, detail);
+            self.calls[attempt.index()].fail(outcome, &error.detail);
         }
         for (span, call) in self.calls.drain(..).zip(&record.calls) {
             span.set("quorate.call.outcome", || call.outcome);

@@ -12,7 +12,7 @@ mod tests;
 pub use builder::Builder;
 
 use crate::pool::{Host, Hosts};
-use crate::root::{Answer, Fanout, Root, ScatterRequest, TargetsView};
+use crate::root::{Answer, FailedRequest, Fanout, Root, ScatterRequest, TargetsView};
 use bytes::Bytes;
 use quorate_core::error::Error;
 use serde::Serialize;
@@ -66,7 +66,19 @@ impl Scatter {
     ///
     /// # Errors
     /// See [`Scatter::query`].
-    pub async fn ask(&self, mut request: ScatterRequest) -> Result<Answer, Error> {
+    pub async fn ask(&self, request: ScatterRequest) -> Result<Answer, Error> {
+        let answer = self.ask_in_detail(request).await;
+        answer.map_err(|failed| failed.error)
+    }
+
+    /// Like [`Scatter::ask`], but a failure also has the outcome of each shard.
+    ///
+    /// # Errors
+    /// See [`Scatter::query`].
+    pub async fn ask_in_detail(
+        &self,
+        mut request: ScatterRequest,
+    ) -> Result<Answer, Box<FailedRequest>> {
         let Inner { root, fanout, .. } = &*self.inner;
         fanout.maintain();
         if !request.headers.contains_key(http::header::CONTENT_TYPE)
@@ -79,7 +91,8 @@ impl Scatter {
             request.headers.entry("traceparent").or_insert(value);
         }
         let span = tracing::info_span!("scatter", fanout = %fanout.name());
-        root.ask(fanout, request).instrument(span).await
+        let answer = root.ask_in_detail(fanout, &request, false);
+        answer.instrument(span).await
     }
 
     /// Returns the connections, for benchmarks.

@@ -370,6 +370,19 @@ async fn the_path_is_sent() {
     assert_eq!(answer.unwrap().merged.body, "/search");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_failed_request_has_the_message_of_each_leaf() {
+    let scatter = sum(
+        testing::scatter([fails(), failing_leaf(LeafError::Busy)]).policy(PolicySpec::Deadline)
+    );
+    let request = ScatterRequest::query("".into());
+    let failed = scatter.ask_in_detail(request).await.unwrap_err();
+    assert_eq!(failed.error.code, Code::InsufficientShards);
+    let shards = failed.shards();
+    assert_eq!(shards[0].leaf_error.as_deref(), Some("simulated failure"));
+    assert_eq!(shards[1].leaf_error, None);
+}
+
 /// The spans, the warning and the metrics are those of the README.
 #[tokio::test(start_paused = true)]
 async fn requests_are_observable() {

@@ -9,10 +9,10 @@ use super::leaf::FilmLeaf;
 use super::message::{DURATION_MAX_MS, Header, Part, Parts, Plan, Query, Request, Span};
 use super::timeline::{Calls, Missing, Timeline};
 use anyhow::{Context as _, Result, anyhow, ensure};
-use quorate_core::legacy::leaf_message;
 use quorate_scatter_gather::definition::LeafKind;
+use quorate_scatter_gather::report::{FailedRequest, ShardEntry};
 use quorate_scatter_gather::{
-    Answer, Builder, Code, Error, HedgeSpec, Leaf, MergeSpec, PolicySpec, Scatter,
+    Answer, Builder, Code, Error, HedgeSpec, Leaf, MergeSpec, PolicySpec, Scatter, ScatterRequest,
 };
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -69,29 +69,19 @@ pub(super) async fn inspect(film: &str, leaves: Leaves, options: &Options) -> Re
     let mut reasons = BTreeMap::new();
     if !open.is_empty() {
         let scatter = root.scatter_of_ranges(&open, &replicas)?;
-        match root.ask(&scatter, Query::Measure(plan)).await {
+        let failures = match root.ask(&scatter, Query::Measure(plan)).await {
             Ok(answer) => {
                 parts.extend(answer.json::<Parts>()?.parts.into_iter().map(by_range));
                 calls.hedges = answer.report.calls.hedges;
                 calls.retries = answer.report.calls.retries;
-                for (number, shard) in open.iter().zip(answer.shards()) {
-                    if shard.outcome == "failed" {
-                        reasons.extend(
-                            shard
-                                .detail
-                                .map(|detail| (ranges[*number], leaf_message(&detail).to_owned())),
-                        );
-                    }
-                }
+                answer.shards().into_iter().map(failure_of).collect()
             }
             // A request fails only if it has no range at all.
-            Err(error) if error.code == Code::DeadlineExceeded => {}
-            Err(error) => {
-                reasons.extend(
-                    open.iter()
-                        .map(|n| (ranges[*n], leaf_message(&error.to_string()).to_owned())),
-                );
-            }
+            Err(failed) if failed.error.code == Code::DeadlineExceeded => Vec::new(),
+            Err(failed) => vec![Some(first_failure(&failed)); open.len()],
+        };
+        for (number, failure) in open.iter().zip(failures) {
+            reasons.extend(failure.map(|reason| (ranges[*number], reason)));
         }
     }
     let outcome = |range: Span| {
@@ -119,12 +109,8 @@ impl Root<'_> {
         let builder = self.each_leaf().policy(PolicySpec::first(1)).merge(first);
         let scatter = builder.build().context("check --leaf")?;
         let answer = self.ask(&scatter, Query::Header).await;
-        let answer = answer.map_err(|error| {
-            anyhow!(
-                "no leaf opened the film: {}",
-                leaf_message(&error.to_string())
-            )
-        });
+        let answer =
+            answer.map_err(|failed| anyhow!("no leaf opened the film: {}", first_failure(&failed)));
         let header: Header = answer?.json()?;
         let is_valid = (1..=DURATION_MAX_MS).contains(&header.duration_ms);
         ensure!(is_valid, "a leaf returned an invalid duration");
@@ -187,9 +173,11 @@ impl Root<'_> {
         }
     }
 
-    async fn ask(&self, scatter: &Scatter, query: Query) -> Result<Answer, Error> {
+    async fn ask(&self, scatter: &Scatter, query: Query) -> Result<Answer, Box<FailedRequest>> {
         let film = self.film.to_owned();
-        Box::pin(scatter.query_json(&Request { film, query })).await
+        let request = ScatterRequest::json(&Request { film, query });
+        let request = request.expect("a request has only texts and numbers");
+        Box::pin(scatter.ask_in_detail(request)).await
     }
 
     fn count(&self) -> usize {
@@ -202,6 +190,21 @@ impl Root<'_> {
     fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
+}
+
+/// Returns the reason why a shard has failed, if possible in the words of its leaf.
+fn failure_of(shard: ShardEntry) -> Option<String> {
+    let has_failed = shard.outcome == "failed";
+    shard.leaf_error.or(shard.detail).filter(|_| has_failed)
+}
+
+/// Returns the first message of a leaf, or else the description of the whole request.
+fn first_failure(failed: &FailedRequest) -> String {
+    let message = failed
+        .shards()
+        .into_iter()
+        .find_map(|shard| shard.leaf_error);
+    message.unwrap_or_else(|| failed.to_string())
 }
 
 fn concat() -> Result<MergeSpec, Error> {

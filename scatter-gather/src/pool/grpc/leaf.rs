@@ -58,6 +58,7 @@ pub(in crate::pool) fn answer(reply: Reply, reply_bytes: u64) -> Result<Reply, C
         Err(CallError {
             reason: Reason::Status(status @ 400..=499),
             detail,
+            ..
         }) if is_grpc(&reply) => {
             let text = HeaderValue::from_static("text/plain; charset=utf-8");
             return Ok(Reply {

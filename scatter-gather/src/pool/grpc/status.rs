@@ -8,6 +8,8 @@ use percent_encoding::percent_decode_str;
 
 /// The number of characters of `grpc-message` that an error includes.
 const TEXT_MAX: usize = 200;
+/// The code with which a leaf reports its own failure.
+const INTERNAL: u8 = 13;
 
 /// Whether a response has the content type of gRPC.
 pub(super) fn is_grpc(reply: &Reply) -> bool {
@@ -46,14 +48,16 @@ pub(super) fn check(reply: &Reply) -> Result<(), CallError> {
     let (name, status) = meaning(code);
     let message = percent_decode_str(text("grpc-message").unwrap_or_default());
     let message: String = message.decode_utf8_lossy().chars().take(TEXT_MAX).collect();
-    let reason = match trailers.contains_key("grpc-retry-pushback-ms") {
-        true => Reason::Pushback,
-        false => Reason::of_status(status),
+    let reason = if trailers.contains_key("grpc-retry-pushback-ms") {
+        Reason::Pushback
+    } else {
+        Reason::of_status(status)
     };
-    Err(CallError::new(
+    Err(CallError {
         reason,
-        format!("the leaf returned {name}: {message}"),
-    ))
+        detail: format!("the leaf returned {name}: {message}"),
+        leaf_error: (code == INTERNAL).then_some(message),
+    })
 }
 
 /// Returns the name of a code, and the equivalent HTTP status. A status below 500 is caused by the request.
@@ -70,7 +74,7 @@ fn meaning(code: u8) -> (&'static str, u16) {
         10 => ("ABORTED", 500),
         11 => ("OUT_OF_RANGE", 400),
         12 => ("UNIMPLEMENTED", 501),
-        13 => ("INTERNAL", 500),
+        INTERNAL => ("INTERNAL", 500),
         14 => ("UNAVAILABLE", 503),
         15 => ("DATA_LOSS", 500),
         16 => ("UNAUTHENTICATED", 401),
