@@ -46,7 +46,7 @@ use net::tcp;
 pub use net::tls;
 #[cfg(feature = "client")]
 pub use net::{client, grpc_channel};
-pub use net::{dns, greeting, grpc_status, grpc_timeout, store, token};
+pub use net::{dns, greeting, grpc_status, grpc_timeout, store, token, version};
 pub use pure::{
     codec, error, hash, json_decoder, lease, legacy, machine, metrics, pressure, table, text,
     types, value,

@@ -4,8 +4,7 @@ use crate::support::{
     Dev, command, expect_exit, free_address, quorate, run, send, text, until, wait_for,
 };
 use axum::Router;
-use axum::routing::post;
-use quorate_core::{Code, Error};
+use axum::routing::{get, post};
 use quorate_harness::{Server, clean_command};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::{Value, json};
@@ -309,7 +308,7 @@ fn a_failed_request_is_explained_before_its_error() {
     assert_eq!(report["shards"][1]["outcome"], "failed");
     assert!(report["explain"]["attempts"].is_array(), "{report}");
 
-    // Like the errors of older roots, this one has no report.
+    // No shard was called, so this error has no report.
     let (table, errors) = setup.ends(1, "explain absent");
     assert_eq!(table, "");
     assert_has(&errors, "there is no fan-out absent");
@@ -398,31 +397,22 @@ fn the_mergers_in_the_help_are_valid() {
     }
 }
 
-/// A root of 0.1.2 ignores `Quorate-Shard`, and its errors have no report.
+/// A root of 0.1.2 would ignore `Quorate-Shard`, and return the data of all shards.
 #[test]
-fn an_older_root_gives_its_error_but_never_the_data_of_other_shards() {
-    let headers = [
-        ("quorate-complete", "true"),
-        ("quorate-shards", "planned=2;merged=2"),
-    ];
-    let error = Error::new(Code::InsufficientShards, "0 of 2 shards answered");
+fn an_unsupported_root_gets_no_request_for_one_shard() {
+    let answer = ([("quorate-complete", "true")], r#"{"n":42}"#);
     let root = Router::new()
-        .route("/v1/fanouts/f/query", post((headers, r#"{"n":42}"#)))
-        .route("/v1/fanouts/down/query", post(error));
+        .route("/v1/info", get(r#"{"version":"0.1.2"}"#))
+        .route("/v1/fanouts/f/query", post(answer));
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"));
     let listener = listener.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     runtime.spawn(axum::serve(listener, root).into_future());
 
-    for (code, line, message) in [
-        (1, "query f --shard east", "has ignored --shard"),
-        (75, "explain down -o json", "0 of 2 shards answered"),
-    ] {
-        let mut scatter = command(&["scatter", "--servers", &address]);
-        scatter.args(line.split(' '));
-        let output = expect_exit(code, scatter);
-        assert_eq!(text(&output.stdout), "");
-        assert_has(&text(&output.stderr), message);
-    }
+    let mut scatter = command(&["scatter", "--servers", &address]);
+    scatter.args(["query", "f", "--shard", "east"]);
+    let output = expect_exit(1, scatter);
+    assert_eq!(text(&output.stdout), "");
+    assert_has(&text(&output.stderr), "upgrade the servers");
 }

@@ -6,7 +6,8 @@
 //! connection or another kind of server. Such a status counts as a rejection only if its code is one that servers return before
 //! they execute a request. All other codes become `outcome_unknown`.
 
-use crate::error::{Code, Error, Hint, Reason};
+use super::version::upgrade_servers;
+use crate::error::{Code, Error, Reason};
 use std::collections::HashMap;
 use std::time::Duration;
 use tonic::Status;
@@ -64,27 +65,18 @@ impl Error {
                     .with_received(reason, hints.unwrap_or_default())
             }
             // tonic sends this for a method that its service lacks.
-            _ if status.code() == tonic::Code::Unimplemented => {
-                Self::new(Code::Unimplemented, "the server does not know this request")
-                    .with_reason(Reason::NoSuchRoute)
-                    .with_hint(upgrade_servers())
-            }
+            _ if status.code() == tonic::Code::Unimplemented => Self::new(
+                Code::Unimplemented,
+                "the server does not know this request, so it is too old, or its address is wrong",
+            )
+            .with_reason(Reason::NoSuchRoute)
+            .with_hint(upgrade_servers()),
             _ => Self::new(
                 foreign(status.code()),
                 format!("gRPC {:?}: {}", status.code(), status.message()),
             ),
         }
     }
-}
-
-/// Returns the advice for a client whose server is too old for a request.
-pub fn upgrade_servers() -> Hint {
-    let version = env!("CARGO_PKG_VERSION");
-    Hint::page(
-        &format!("check its address, or upgrade the servers and sidecars to {version} as"),
-        "docs/upgrading.md",
-        "describes",
-    )
 }
 
 /// Returns the code for a status that does not come from Quorate.

@@ -18,3 +18,4 @@ pub(crate) mod tcp;
 #[cfg(feature = "tls")]
 pub mod tls;
 pub mod token;
+pub mod version;

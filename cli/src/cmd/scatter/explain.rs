@@ -25,7 +25,7 @@ pub(super) async fn run(request: &Request, flags: &ClientFlags, output: Output) 
 
     let report = serde_json::from_slice::<Value>(&reply.body);
     match report {
-        // An error has no report if no shard was called, or if the root is older than 0.1.3.
+        // An error has no report if no shard was called.
         Ok(report) if report["shards"].is_array() => output.print(&Explanation(report))?,
         Err(error) if has_result(&reply) => {
             return Err(Failure::temporary(format!(

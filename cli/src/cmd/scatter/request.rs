@@ -10,8 +10,8 @@ use http::{HeaderMap, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::types::Name;
+use quorate_core::version;
 use quorate_scatter_gather::pool::Reply;
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::Read as _;
 
@@ -93,11 +93,15 @@ impl Request {
         for shard in &self.shards {
             headers.append("quorate-shard", escaped(shard));
         }
+        // An unsupported root would call all shards. If the root does not respond, the request itself reports that.
+        if !self.shards.is_empty()
+            && let Ok(info) = rest::get(&settings, &server, "/v1/info").await
+        {
+            version::check(info["version"].as_str().unwrap_or_default())?;
+        }
         let path = self.fanout.path();
         let request = (Method::POST, path.as_str());
-        let reply = rest::send(&settings, &server, request, headers, body.into()).await?;
-        self.check_selection(&reply)?;
-        Ok(reply)
+        rest::send(&settings, &server, request, headers, body.into()).await
     }
 
     fn read_body(&self) -> Outcome<Vec<u8>> {
@@ -108,21 +112,6 @@ impl Request {
         let read = std::io::stdin().lock().read_to_end(&mut bytes);
         read.map_err(|error| Failure::usage(format!("cannot read stdin: {error}")))?;
         Ok(bytes)
-    }
-
-    /// Rejects the response of a root that does not know `Quorate-Shard`, because it has the data of other shards.
-    fn check_selection(&self, reply: &Reply) -> Outcome {
-        if self.shards.is_empty() || !has_result(reply) {
-            return Ok(());
-        }
-        let selected: BTreeSet<&String> = self.shards.iter().collect();
-        let planned = format!("planned={};", selected.len());
-        if header(reply, "quorate-shards").starts_with(&planned) {
-            return Ok(());
-        }
-        Err(Failure::refused(
-            "the root has ignored --shard and sent the request to all shards; upgrade it to 0.1.3 or later",
-        ))
     }
 }
 
