@@ -38,7 +38,7 @@ struct Service {
 /// Serves a merger. One request may hold `merge_bytes` in its state and send up to 64 MiB of lines.
 ///
 /// [`Merger::init_for`] receives the client's request, with the body and the headers that the definition asks for. If the root
-/// does not describe the request, because it is older or the query is too long, [`Merger::init`] is called instead.
+/// does not describe the request, because the query is too long, [`Merger::init`] is called instead.
 ///
 /// # Errors
 /// The descriptors for gRPC reflection cannot be loaded, which is a bug.

@@ -9,7 +9,6 @@ use super::{Merged, json, table};
 use crate::Warning;
 use bytes::Bytes;
 use quorate_core::text::media_type;
-use serde_json::value::RawValue;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const JSON_LINES: &str = "application/x-ndjson";
@@ -163,17 +162,9 @@ fn is_one_value(body: &Body) -> bool {
 fn join_arrays(bodies: &[&Body]) -> Option<String> {
     let mut arrays = Vec::new();
     for body in bodies {
-        if body.is_nested && has_json(&[body]) {
-            // A node of version 0.1.2 sends its arrays one after the other.
-            let reader = serde_json::Deserializer::from_str(json::text(&body.bytes).ok()?);
-            for value in reader.into_iter::<&RawValue>() {
-                arrays.push(Some(value.ok()?.get()).filter(|text| is_array_or_null(text))?);
-            }
-        } else {
-            let text = json::text(&body.bytes).ok();
-            text.filter(|text| is_array_or_null(text))?;
-            arrays.push(json::value(body.content_type.as_deref(), &body.bytes)?.get());
-        }
+        let text = json::text(&body.bytes).ok();
+        text.filter(|text| is_array_or_null(text))?;
+        arrays.push(json::value(body.content_type.as_deref(), &body.bytes)?.get());
     }
     arrays.retain(|text| *text != "null");
     if arrays.is_empty() {

@@ -51,8 +51,6 @@ pub(super) struct Tally {
     others: u64,
     not_json: u64,
     without_content: u64,
-    /// The answers below inner nodes that send no note.
-    unknown: u64,
 }
 
 impl Tally {
@@ -64,7 +62,6 @@ impl Tally {
             (&mut self.others, other.others),
             (&mut self.not_json, other.not_json),
             (&mut self.without_content, other.without_content),
-            (&mut self.unknown, other.unknown),
         ] {
             *own = own.saturating_add(more);
         }
@@ -77,7 +74,6 @@ impl Tally {
             self.others,
             self.not_json,
             self.without_content,
-            self.unknown,
         ];
         all.into_iter().fold(0, u64::saturating_add)
     }
@@ -103,18 +99,19 @@ impl Count {
 
     fn read_node(&self, answer: &Response<'_>) -> Result<Tally, RejectedAnswer> {
         let pointer = &self.options.pointer;
-        let counts = answer.note.as_ref().map(|note| &note.counts);
-        if let Some(tally) = counts.and_then(|counts| counts.get(&pointer.to_string())) {
-            return Ok(*tally);
-        }
-        let count = json::read(json::require(answer, pointer)?, "a count", pointer)?;
-        let mut tally = Tally::default();
         if self.options.of.is_some() {
-            tally.elements = count;
-        } else {
-            tally.unknown = count;
+            return Ok(Tally {
+                elements: json::read(json::require(answer, pointer)?, "a count", pointer)?,
+                ..Tally::default()
+            });
         }
-        Ok(tally)
+        let note = answer.note.as_ref();
+        let tally = note.and_then(|note| note.counts.get(&pointer.to_string()));
+        tally.copied().ok_or_else(|| {
+            RejectedAnswer::malformed(
+                "the node has not said whether it has counted answers or elements: give it the same merger, and at least version 0.1.3",
+            )
+        })
     }
 
     fn read_leaf(&self, answer: &Response<'_>) -> Result<Tally, RejectedAnswer> {
@@ -222,12 +219,6 @@ impl Fold for Count {
         if self.tally.not_json > 0 {
             return Err(MergeFailure::NoResult(format!(
                 r#"count has found arrays, but also an answer that is not JSON: add "of":{} to have its shard reported as failed, or "answers":true to count answers"#,
-                json::quoted(&pointer.to_string())
-            )));
-        }
-        if self.tally.unknown > 0 {
-            return Err(MergeFailure::NoResult(format!(
-                r#"an inner node has counted answers instead of elements, as version 0.1.2 does: add "of":{} at each level"#,
                 json::quoted(&pointer.to_string())
             )));
         }

@@ -1,7 +1,6 @@
 //! What an inner node reports to its parent besides the document of its mergers.
 //!
-//! The document can be any JSON value, and a parent of version 0.1.2 must be able to merge it. The *note* is therefore a parameter of
-//! the content type, which such a parent ignores.
+//! The document can be any JSON value, so it has no place for this *note*, which is a parameter of its content type.
 
 use super::count::Tally;
 use super::cuts::Cuts;

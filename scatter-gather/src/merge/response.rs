@@ -20,7 +20,7 @@ pub(super) const MEMBERS_MAX: usize = 256;
 pub(super) struct Response<'a> {
     answer: &'a ShardAnswer,
     root: OnceCell<Result<Node<'a>, RejectedAnswer>>,
-    /// The note of an inner node. Leaves and nodes of version 0.1.2 send none.
+    /// The note of an inner node. A leaf sends none.
     pub(super) note: Option<Note>,
 }
 

@@ -218,10 +218,6 @@ impl Fold for Unmerged {
 
     fn stage<'a>(&'a mut self, answer: &'a Response<'_>) -> Result<Staged<'a>, RejectedAnswer> {
         let staged = self.fold.stage(answer)?;
-        // A node of version 0.1.2 sends the other members only if it keeps them.
-        if answer.nested && answer.note.is_none() && !self.keeps_others {
-            return Ok(staged);
-        }
         let sightings = &mut self.sightings;
         let cuts = &mut self.cuts;
         let merged = &self.merged;

@@ -61,7 +61,7 @@ async fn a_report_has_json_that_was_labelled_as_text() {
         assert_eq!(report["result_base64"], base64, "{merge}");
         assert_eq!(report["content_type"], "text/plain", "{merge}");
     }
-    // A parent of version 0.1.2 rejects a report with both members.
+    // A parent rejects a report with both members.
     root.define("f", &over(&[&text], &value!("first"))).await;
     let shards = [value!({"id": "f", "replicas": [root.url("/v1/fanouts/f/query")]})];
     let tree =

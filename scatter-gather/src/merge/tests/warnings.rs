@@ -1,63 +1,21 @@
-//! The bounds of warnings, and trees with nodes of version 0.1.2, which send no note.
+//! The bounds of warnings, and inner nodes that send no note.
 
 use super::*;
 
-fn released_node(index: u32, body: &'static str) -> ShardAnswer {
-    ShardAnswer {
-        nested: true,
-        ..piece(index, body)
-    }
-}
-
-fn node(index: u32, spec: &MergeSpec, answers: &Value) -> ShardAnswer {
-    let partial = gathered(spec, &pieces(answers)).partial().unwrap();
-    ShardAnswer {
-        nested: true,
-        content_type: partial.content_type,
-        ..piece(index, partial.body)
-    }
-}
-
-/// A released node has counted answers, which must not be added to elements.
+/// The number could be one of answers, which must not be added to elements.
 #[test]
-fn count_does_not_mix_answers_and_elements() {
+fn count_needs_the_note_of_a_node_unless_it_names_the_array() {
+    let node = || ShardAnswer {
+        nested: true,
+        ..piece(0, r#"{"n":2}"#)
+    };
     let count = spec(json!({"count": {"pointer": "/n"}}));
-    let released = released_node(0, r#"{"n":2}"#);
-    let of_answers = gathered(&count, &[released.clone(), node(1, &count, &json!([{}]))]);
-    assert_eq!(of_answers.warnings()[0].code, "counted_answers");
-    assert_eq!(text(&finish(of_answers).unwrap()), r#"{"n":3}"#);
-
-    let of_elements = node(1, &count, &json!([{"n": [1, 2, 3]}]));
-    // A released parent reads only this.
-    assert_eq!(of_elements.body, r#"{"n":3}"#);
-    assert!(is_json(of_elements.content_type.as_deref().unwrap()));
-    let failure = merge(&count, &[released.clone(), of_elements]).unwrap_err();
-    assert!(
-        failure.to_string().contains(r#"add "of":"/n""#),
-        "{failure}"
-    );
+    let mut merging = count.merger().unwrap().init(1_000);
+    let rejected = merging.push(node()).unwrap_err();
+    assert!(rejected.detail.contains("the same merger"), "{rejected}");
 
     let count = spec(json!({"count": {"pointer": "/n", "of": "/n"}}));
-    let answers = [released, node(1, &count, &json!([{"n": [1, 2, 3]}]))];
-    assert_eq!(text(&merge(&count, &answers).unwrap()), r#"{"n":5}"#);
-}
-
-#[test]
-fn the_arrays_of_a_released_node_are_joined() {
-    let answers = [released_node(0, "[1]\n[2]\n"), released_node(1, "[3][4]")];
-    let merged = merge(&spec(json!("concat")), &answers).unwrap();
-    assert_eq!(text(&merged), "[1,2,3,4]");
-}
-
-#[test]
-fn a_released_node_disputes_only_members_that_it_keeps() {
-    let sum = json!({"sum": {"pointer": "/n"}});
-    for (definition, warnings) in [(sum.clone(), 0), (json!({"each": [sum, "first"]}), 1)] {
-        let spec = spec(definition);
-        let new = node(1, &spec, &json!([{"n": 1, "unit": "kg"}]));
-        let root = gathered(&spec, &[released_node(0, r#"{"n":2}"#), new]);
-        assert_eq!(root.warnings().len(), warnings, "{spec:?}");
-    }
+    assert_eq!(text(&merge(&count, &[node()]).unwrap()), r#"{"n":2}"#);
 }
 
 /// Proves that many long members neither fill a header nor exceed `merge_bytes`, and do not hide a flag.
