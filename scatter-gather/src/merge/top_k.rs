@@ -291,11 +291,7 @@ impl TopK {
         let key = json::at(element.get(), pointer)?.ok_or_else(|| {
             RejectedAnswer::malformed(format!("an element of the answer has no key at {pointer}"))
         })?;
-        // Without a page, 278 precedes 7, because released definitions keep their results.
-        Ok(match self.is_paged {
-            true => Comparable::read(key),
-            false => Comparable::Json(json::canonical(key).into()),
-        })
+        Ok(Comparable::read(key))
     }
 
     fn write(&self, entries: &[Entry]) -> Result<Merged, MergeFailure> {

@@ -117,8 +117,7 @@ fn missing_values_and_further_fields() {
                 [1, null, 0]
             ]),
         ),
-        // Without a page, released definitions compare keys as texts.
-        (json!({"key": "/1"}), json!([[1, 278], [1, 7]])),
+        (json!({"key": "/1"}), json!([[1, 7], [1, 278]])),
     ] {
         assert_order(options, rows.as_array().unwrap());
     }
