@@ -130,7 +130,7 @@ impl MergeSpec {
             Self::Histogram(options) => Box::new(Histogram::new(options.clone())),
             Self::GroupBy(options) => Box::new(GroupBy::new(options.clone(), room)),
             Self::Json(options) => Box::new(JsonMerge::new(*options)),
-            Self::First(_) => Box::new(First::default()),
+            Self::First(options) => Box::new(First::new(*options)),
             Self::Majority(options) => Box::new(Majority::new(options.clone())),
             Self::Each(parts) => {
                 let parts = parts

@@ -5,13 +5,35 @@ use super::fold::{Fold, Staged};
 use super::response::Response;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, json};
 use crate::Warning;
+use serde::{Deserialize, Serialize};
+
+/// The options of `first`.
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "options such as {\"any\":true}")]
+#[non_exhaustive]
+pub struct FirstOptions {
+    /// Whether any of the answers is enough, so that different ones cause no warning.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub any: bool,
+}
 
 /// The state of `first`.
 #[derive(Default)]
 pub(super) struct First {
+    options: FirstOptions,
     kept: Option<(u32, Merged)>,
     /// Whether the answers differ.
     is_disputed: bool,
+}
+
+impl First {
+    pub(super) fn new(options: FirstOptions) -> Self {
+        Self {
+            options,
+            ..Self::default()
+        }
+    }
 }
 
 /// Whether two bodies have the same bytes, or the same JSON value.
@@ -46,10 +68,10 @@ impl Fold for First {
     }
 
     fn warnings(&self, ignored: &[Pointer]) -> Vec<Warning> {
-        if !self.is_disputed || ignored.iter().any(Pointer::is_root) {
+        if !self.is_disputed || self.options.any || ignored.iter().any(Pointer::is_root) {
             return Vec::new();
         }
-        let detail = r#"the answers differ, and "first" returns only one: use a merger that combines them, {"each":["first"]} for their common members, "policy":{"first":1} if one shard is enough, or {"each":["first",{"ignore":[""]}]} to confirm it"#;
+        let detail = r#"the answers differ, and "first" returns only one: use a merger that combines them, {"each":["first"]} for their common members, "policy":{"first":1} if one shard is enough, or {"first":{"any":true}} to confirm it"#;
         vec![Warning::new("dropped_answers", detail)]
     }
 

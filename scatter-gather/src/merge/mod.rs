@@ -58,6 +58,7 @@ mod tests;
 pub use builtin::Builtin;
 pub use concat::ConcatOptions;
 pub use count::CountOptions;
+pub use first::FirstOptions;
 pub use group_by::{GroupByOptions, GroupOrder};
 pub use histogram::HistogramOptions;
 #[doc(hidden)]
@@ -70,7 +71,7 @@ pub(crate) use request::Echo;
 pub use request::{MergeRequest, Page};
 pub(crate) use sort::FIELDS_MAX;
 pub use sort::{MissingScores, Order, ScoreKind, SortField};
-pub use spec::{HttpOptions, MergeContainer, MergeSpec, NoOptions, PointerOptions};
+pub use spec::{HttpOptions, MergeContainer, MergeSpec, PointerOptions};
 pub(crate) use top_k::KEPT_MAX;
 pub use top_k::TopKOptions;
 

@@ -6,8 +6,8 @@
 use super::dropped::IGNORED_MAX;
 use super::each::PARTS_MAX;
 use super::{
-    Builtin, ConcatOptions, CountOptions, GroupByOptions, HistogramOptions, JsonOptions,
-    MajorityOptions, Page, Pointer, TopKOptions,
+    Builtin, ConcatOptions, CountOptions, FirstOptions, GroupByOptions, HistogramOptions,
+    JsonOptions, MajorityOptions, Page, Pointer, TopKOptions,
 };
 use quorate_core::error::Error;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer};
@@ -46,7 +46,7 @@ pub enum MergeSpec {
     /// Merges documents member by member.
     Json(JsonOptions),
     /// Returns one of the answers. In `each`, it keeps the members that no other merger names, if all shards agree on them.
-    First(NoOptions),
+    First(FirstOptions),
     /// Returns the answer of more than half of the shards.
     Majority(MajorityOptions),
     /// Runs several mergers on the same answers.
@@ -59,12 +59,6 @@ pub enum MergeSpec {
     /// In `each`, lists the JSON pointers to the members that the result may lose without a warning. `*` stands for each name or index.
     Ignore(Vec<Pointer>),
 }
-
-/// No options.
-#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct NoOptions {}
 
 /// The options of `sum`, `min` and `max`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
@@ -196,6 +190,14 @@ impl MergeSpec {
         {
             return Err(Error::invalid(
                 "merge.each: the list contains each, http or grpc, which cannot be nested; list only other mergers",
+            ));
+        }
+        let accepts_any = |part: &Self| matches!(part, Self::First(options) if options.any);
+        if let Self::Each(parts) = self
+            && parts.iter().any(accepts_any)
+        {
+            return Err(Error::invalid(
+                "merge.each: first keeps only the members on which all shards agree; leave out any, or use first without each",
             ));
         }
         if self.ignored().count() > IGNORED_MAX {

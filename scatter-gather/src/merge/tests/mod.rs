@@ -533,6 +533,7 @@ fn bad_definitions_are_rejected_by_name() {
             json!({"top_k":{"pointer":"/a","score":"/s","k":1,"then":[{"score":"/t"}]}}),
             "order",
         ),
+        (json!({"each":["sum",{"first":{"any":true}}]}), "any"),
         (json!({"group_by":{"pointer":"/g","key":"/k"}}), "value"),
         (json!({"group_by":{"pointer":"/g","value":"/v"}}), "key"),
         (
