@@ -182,8 +182,7 @@ impl Election {
         Arc::clone(&self.sessions.service)
     }
 
-    /// Returns the ID of this process as a candidate.
-    #[doc(hidden)]
+    /// Returns the ID of this process as a candidate, as a [`Leadership`](crate::Leadership) names it.
     pub fn candidate_id(&self) -> &Name {
         &self.candidate
     }
