@@ -1,16 +1,15 @@
 //! Chooses the `search_path` on which the table of elections is found, if the URL has no `election_schema`.
 //!
-//! That is the *configured* path: the one in the URL, or else that of a new login. Version 0.1.1 uses the path of the session, which a
-//! pooler can set for all its clients. A table that only this path shows is therefore used until the configured path has one. Such
-//! a move is safe, because a new row has no leader for one TTL.
+//! That is the *configured* path: the one in the URL, or else that of a new login. An existing table can also be on the path of the
+//! session, which a pooler can set for all its clients. A table that only this path shows is used until the configured path has one.
+//! Such a move is safe, because a new row has no leader for one TTL.
 
 use crate::errors::{self, Verb};
 use crate::pool::{Pool, Statement, Transaction};
-use crate::row::{self, TABLE};
+use crate::row::TABLE;
 use crate::session::{identifier, literal};
 use crate::url::Url;
 use quorate_core::Error;
-use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
 /// It keeps the role and the path of the session.
@@ -35,7 +34,7 @@ pub(crate) async fn choose(pool: &Pool, url: &Url) -> Result<String, Error> {
     ))
 }
 
-/// Returns the schema in which version 0.1.1 finds the table, if the configured path has none.
+/// Returns the schema that has the table, if the configured path has none.
 async fn fallback(pool: &Pool, url: &Url) -> Result<Option<String>, Error> {
     let path = url.search_path();
     let look = format!(
@@ -71,9 +70,6 @@ async fn fallback(pool: &Pool, url: &Url) -> Result<Option<String>, Error> {
          election_schema to the URL, with the schema whose table {TABLE} the other candidates use"
     );
     let fallback = match (configured, of_login, of_session) {
-        (Some(_), _, Some(schema)) if has_old_leader(pool, url, &schema).await? => {
-            return Err(Error::invalid(doubt));
-        }
         (Some(_), ..) => None,
         // The pooler ignores the options of the URL.
         (None, Some(schema), _) => Some(schema),
@@ -83,18 +79,4 @@ async fn fallback(pool: &Pool, url: &Url) -> Result<Option<String>, Error> {
     };
     tracing::warn!("{doubt}");
     Ok(fallback)
-}
-
-/// Whether version 0.1.1 has recently written to the table in this schema, with rights that the session has too.
-async fn has_old_leader(pool: &Pool, url: &Url, schema: &str) -> Result<bool, Error> {
-    let table = row::table_in(Some(schema));
-    let sql = format!(
-        "SELECT FROM {table} WHERE version >= 0 AND renewed_at > now() - ttl_ms * interval '1 ms' - interval '10 s' LIMIT 1"
-    );
-    let Transaction { host, rows, .. } = pool.transact(BEGIN, &[(&sql, &[])]).await?;
-    match rows {
-        Ok(rows) => Ok(!rows[0].is_empty()),
-        Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(false),
-        Err(error) => Err(errors::of_statement(&error, Verb::Select, &host, url)),
-    }
 }

@@ -55,7 +55,8 @@ pub(crate) struct Values<'a> {
     since: Option<SystemTime>,
     revoked_by: Option<String>,
     revoked_reason: Option<String>,
-    /// A counter would repeat after a deletion or a restore. It is negative, unless version 0.1.1 has written the row.
+    /// A random number, because a counter would repeat after a deletion or a restore. A new one is negative, or else a candidate
+    /// of 0.1.3 behind a pooler could refuse to start.
     pub(crate) version: i64,
 }
 

@@ -59,7 +59,7 @@ impl Parameters {
     /// A later value replaces an earlier one.
     fn set(&mut self, key: &str, value: &str) {
         let (key, value) = match (key, value) {
-            // libpq would return to the default. Version 0.1.1 does not, and all candidates must use the same table.
+            // libpq would return to the default. That could lead an existing URL to another table.
             ("user" | "password" | "dbname" | "options", "") => return,
             // JDBC writes this, and libpq accepts it.
             ("ssl", "true") => ("sslmode", "require"),
