@@ -179,15 +179,6 @@ impl Settings {
         appearance.deep && !self.eight_bit && !self.tracks.becomes_sdr()
     }
 
-    /// Whether a worker of version 0.1.2 would ignore one of the settings.
-    pub(crate) fn has_newer_options(&self) -> bool {
-        self.copy_same_codec
-            || self.only_if_smaller
-            || self.tracks.sdr
-            || !is_default(&self.audio_codec)
-            || !is_default(&self.encoder)
-    }
-
     /// Whether `--ladder` has bit rates.
     pub(crate) fn has_bit_rates(&self) -> bool {
         self.ladder.iter().any(|rung| rung.kbps.is_some())

@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The verdicts of all jobs of a film. Workers of version 0.1.2 give none.
+/// The verdicts of all jobs of a film. Stored results of version 0.1.2 have none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verdicts {

@@ -138,18 +138,14 @@ impl Job<'_> {
     fn emit(&self, position: usize, piece: &Piece, files: &[PathBuf]) -> Result<(), Failure> {
         let name = format!("{position:06}");
         let draft = self.dir.join(&name);
-        let payload = Payload {
-            content: piece,
-            is_guarded: self.summary.recipe.settings.has_newer_options(),
-        };
-        write_item(&draft, &payload, files)?;
+        write_item(&draft, piece, files)?;
         let item = self.items.join(name);
         fs::rename(draft, &item).map_err(cannot("write", &item))
     }
 }
 
 /// Creates the directory of an item, and moves its files into it.
-fn write_item(item: &Path, piece: &Payload<&Piece>, files: &[PathBuf]) -> Result<(), Failure> {
+fn write_item(item: &Path, piece: &Piece, files: &[PathBuf]) -> Result<(), Failure> {
     fs::create_dir(item).map_err(cannot("create", item))?;
     for file in files {
         let to = item.join(file.file_name().unwrap_or_default());

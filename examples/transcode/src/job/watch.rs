@@ -149,9 +149,6 @@ impl Film {
             let job = self.queue.get(*id).await?;
             let (name, reason) = (history::name(&job), history::reason(&job));
             let said = history::refusal(&job);
-            if let Some(outdated) = said.and_then(item::payload::outdated_worker) {
-                return Ok(outdated.into());
-            }
             if let (SPLIT, Some(said)) = (&*name, said) {
                 return Ok(Failure::unreadable(format!("the film is refused: {said}")).into());
             }

@@ -245,7 +245,7 @@ fn the_sound_is_compared_with_the_verdicts_too() {
     case.is_decoded("a check has failed", &["sound"]);
 }
 
-/// Proves that a chunk of a worker of version 0.1.2 is not accepted without a check.
+/// Proves that a chunk without a verdict is not accepted without a check.
 #[test]
 #[ignore = "needs ffmpeg"]
 fn a_chunk_without_a_verdict_gets_the_full_check() {

@@ -103,11 +103,9 @@ fn all_chunks<'a>(
     let chunks: Vec<&ChunkVerdict> = verdicts.chunks.iter().flatten().collect();
     match (chunks.len(), verdicts.chunks.len()) {
         (0, 0) => Err(unproven("a worker of version 0.1.2 has joined it")),
-        (0, _) => Err(unproven(
-            "it is unusual or damaged, or a worker has version 0.1.2",
-        )),
+        (0, _) => Err(unproven("it is unusual or damaged")),
         (checked, all) if checked < all => Err(unproven(format!(
-            "only {checked} of {all} chunks have a verdict; the others are unusual or damaged, or from version 0.1.2"
+            "only {checked} of {all} chunks have a verdict; the others are unusual or damaged"
         ))),
         _ => Ok(chunks),
     }
