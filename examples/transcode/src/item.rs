@@ -8,7 +8,6 @@
 //! | 75 | this host cannot run the item, for example without ffmpeg or the encoder |
 //! | 1 | another failure of this host: another attempt may succeed |
 
-#[doc(hidden)]
 pub mod ability;
 mod package;
 pub(crate) mod payload;
@@ -105,7 +104,6 @@ pub enum Piece {
         source: AudioSource,
     },
     /// An audio track that is passed on as it is.
-    #[doc(hidden)]
     CopiedAudio { number: usize, source: AudioSource },
     /// A chunk.
     Chunk {
@@ -131,7 +129,6 @@ pub enum Made {
         /// Its stream and its start.
         source: AudioSource,
         /// Set if the result was decoded without an error.
-        #[doc(hidden)]
         verdict: Option<DecodedSound>,
     },
     /// A chunk.
@@ -143,7 +140,6 @@ pub enum Made {
         /// The result for each rendition.
         encoded: Vec<Encoded>,
         /// Set if they were compared with the source.
-        #[doc(hidden)]
         verdict: Option<Box<ChunkVerdict>>,
     },
 }

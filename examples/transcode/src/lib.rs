@@ -6,7 +6,6 @@
 //! ([`film::verify`]). [`run`] uses a running queue, and `batch` does so for many films.
 //! [`demo`] starts its own queue nodes and workers, and kills some of them.
 
-#[doc(hidden)]
 pub mod batch;
 pub mod demo;
 pub mod destination;

@@ -14,7 +14,6 @@ mod times;
 mod undecoded;
 
 pub(crate) use damage::decoding_errors;
-#[doc(hidden)]
 pub use sound::{DecodedSound, decode_sound};
 pub(crate) use stored::{StoredFile, StoredHeader};
 
@@ -85,7 +84,6 @@ pub struct Contents {
     /// The span of each audio track in `streams`.
     pub audio: Vec<AudioSpan>,
     /// Those of these tracks that were decoded without an error.
-    #[doc(hidden)]
     pub decoded_sounds: Vec<DecodedSound>,
     /// The start of each cue of each subtitle track, in seconds.
     pub cues: Vec<Vec<f64>>,

@@ -89,11 +89,9 @@ pub struct Streams {
     #[serde(default)]
     pub has_other_subtitles: bool,
     /// Whether the container replaces the header of the decoder within the film. The first header does not show that.
-    #[doc(hidden)]
     #[serde(default)]
     pub changes_header: bool,
     /// The pixel format of the picture, as ffprobe names it.
-    #[doc(hidden)]
     #[serde(default)]
     pub pixel_format: String,
 }

@@ -54,7 +54,6 @@ pub struct Appearance {
     #[serde(default)]
     pub changes_aspect: bool,
     /// Whether the pictures are HDR, and are displayed in BT.709 because of `--sdr`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_tone_mapped: bool,
 }

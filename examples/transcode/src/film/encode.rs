@@ -67,7 +67,6 @@ pub fn chunk(
 }
 
 /// Like [`chunk`]. Also compares the renditions with the source, if the recipe asks for that and their frames are plain.
-#[doc(hidden)]
 pub fn checked_chunk(
     tools: &Tools,
     recipe: &Recipe,

@@ -3,10 +3,8 @@
 pub mod appearance;
 pub(crate) mod cause;
 pub mod codec;
-#[doc(hidden)]
 pub mod copy;
 pub mod encode;
-#[doc(hidden)]
 pub mod encoder;
 pub mod extras;
 pub mod join;
@@ -32,7 +30,6 @@ pub mod tags;
 pub mod test_film;
 pub(crate) mod tone_map;
 pub mod tracks;
-#[doc(hidden)]
 pub mod verdict;
 pub mod verify;
 

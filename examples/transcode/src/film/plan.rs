@@ -90,7 +90,6 @@ pub struct Plan {
     #[serde(default)]
     pub from_packets: bool,
     /// Not a part of the plan: what its decode of the sound has found, for the checks.
-    #[doc(hidden)]
     #[serde(default)]
     pub decoded_sounds: Vec<DecodedSound>,
     /// The cuts.

@@ -32,11 +32,9 @@ pub struct Recipe {
     #[serde(default)]
     pub from_packets: bool,
     /// Whether the encoders compare their results with the source, because the client can probably use their verdicts.
-    #[doc(hidden)]
     #[serde(default)]
     pub checks_chunks: bool,
     /// The codec of the source, as ffprobe names it.
-    #[doc(hidden)]
     #[serde(default)]
     pub source_codec: String,
     /// The renditions, the largest first.

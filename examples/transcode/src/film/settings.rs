@@ -32,16 +32,13 @@ pub struct Settings {
     /// Another encoder than the usual one
     #[command(flatten)]
     #[serde(flatten)]
-    #[doc(hidden)]
     pub encoder: EncoderChoice,
     /// Copy video that already has the wanted codec, size and colors, instead of encoding it
     #[arg(long, help_heading = "Picture")]
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub copy_same_codec: bool,
     /// If encoding does not save a tenth, copy the tracks or the file of the source instead
     #[arg(long, help_heading = "Picture")]
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub only_if_smaller: bool,
     /// The form of the result; by default that of the output's extension, or else mp4, and mkv for a film whose subtitles or
@@ -66,7 +63,6 @@ pub struct Settings {
     pub eight_bit: bool,
     /// Encode the sound, or copy each track that the container can hold
     #[arg(long, value_enum, default_value = "aac", help_heading = "Tracks")]
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub audio_codec: AudioCodec,
     /// Bit rate of the sound for each pair of channels, in kbit/s
@@ -90,7 +86,6 @@ pub struct Settings {
     pub measure: bool,
     /// Whether nobody checks the result. Only the benchmark sets this.
     #[arg(skip)]
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_checks: bool,
 }
@@ -101,7 +96,6 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// The values of `--audio-codec`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum AudioCodec {
@@ -160,7 +154,6 @@ impl Settings {
     }
 
     /// Returns the settings of a user for an encoded result, which does without what its encoder cannot keep.
-    #[doc(hidden)]
     #[must_use]
     pub fn within_encoder(mut self) -> Self {
         self.tracks.shortcomings = Shortcomings::of(&self);

@@ -27,23 +27,18 @@ pub struct Summary {
     /// The ID of the job that joined them.
     pub join: Option<String>,
     /// What the workers have checked. It is empty before the join.
-    #[doc(hidden)]
     #[serde(default)]
     pub verdicts: Verdicts,
     /// The positions of the audio tracks that are copies.
-    #[doc(hidden)]
     #[serde(default)]
     pub copied_audio: Vec<usize>,
     /// Set if the picture is a copy.
-    #[doc(hidden)]
     #[serde(default)]
     pub copy: Option<CopySummary>,
     /// Whether `--only-if-smaller` asks for a copy, and none is possible.
-    #[doc(hidden)]
     #[serde(default)]
     pub lacks_copy: bool,
     /// The request that such a copy would undo.
-    #[doc(hidden)]
     #[serde(skip)]
     pub kept_request: Option<String>,
 }

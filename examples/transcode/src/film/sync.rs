@@ -61,7 +61,6 @@ pub fn is_test_film(streams: &Streams) -> bool {
 }
 
 /// A file whose frames are all decoded.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Decoded {
     /// The result of [`probe::read_tracks`].
@@ -74,7 +73,6 @@ pub struct Decoded {
 
 /// Reads the contents and the miniatures of a file, with one decode if its frames are plain. The miniatures are those for
 /// `appearance`, or else for that of the file.
-#[doc(hidden)]
 pub fn decode(
     tools: &Tools,
     file: &Path,

@@ -105,12 +105,10 @@ pub struct Selection {
     pub drop: Vec<Property>,
     /// Convert HDR to the usual colors (BT.709), and write 8 bits, so that the result plays everywhere
     #[arg(long, help_heading = "Picture")]
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub sdr: bool,
     /// What the encoder cannot keep.
     #[arg(skip)]
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "is_default")]
     pub shortcomings: Shortcomings,
 }

@@ -13,9 +13,7 @@ mod survey;
 pub(crate) use copied::{copied_picture, copied_sounds};
 pub(crate) use pictures::Resemblance;
 pub(crate) use shared::has_used_verdicts;
-#[doc(hidden)]
 pub use shared::verify_with_verdicts;
-#[doc(hidden)]
 pub use survey::Survey;
 
 use super::labels::Labels;

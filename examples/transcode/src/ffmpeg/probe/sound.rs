@@ -29,7 +29,6 @@ pub(super) struct Sound {
 }
 
 /// Packets of sound that were decoded without an error, and have one format. Whoever finds them need not decode them again.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DecodedSound {
     pub(crate) packets: Fingerprint,
@@ -132,7 +131,6 @@ impl SoundPackets {
 }
 
 /// Decodes a file with one audio track. Returns `None` if it has an error.
-#[doc(hidden)]
 pub fn decode_sound(tools: &Tools, file: &Path) -> Result<Option<DecodedSound>, Failure> {
     let mut command = decode(tools, "0", "stream=sample_rate");
     command.arg(file);
