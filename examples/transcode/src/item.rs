@@ -224,8 +224,7 @@ pub fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
 
 fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
     let outputs = &contract.outputs;
-    let piece: Payload<Piece> = read_json(&contract.item)?;
-    let made = match piece.content {
+    let made = match read_json::<Payload<Piece>>(&contract.item)?.content {
         Piece::Extras => {
             for file in contract.input_files()? {
                 let to = outputs.join(file.file_name().unwrap_or_default());
@@ -265,9 +264,5 @@ fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
             }
         }
     };
-    let result = Payload {
-        content: made,
-        is_guarded: piece.is_guarded,
-    };
-    write_json(&outputs.join(PAYLOAD_FILE), &result)
+    write_json(&outputs.join(PAYLOAD_FILE), &made)
 }
