@@ -1,6 +1,6 @@
 //! `quorate queue cancel`, `purge` and `delete`: the commands that lose jobs, and their questions.
 
-use super::filter::{FilterOptions, search_failure};
+use super::filter::FilterOptions;
 use crate::confirm::{cluster_name, confirm};
 use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
@@ -115,8 +115,7 @@ impl CancelOptions {
             filter.state = Some(state);
             let mut selection = JobSelection::matching(filter);
             selection.dry_run = true;
-            let found = client.cancel_jobs(&self.confirmed.queue, selection).await;
-            let found = found.map_err(search_failure)?;
+            let found = client.cancel_jobs(&self.confirmed.queue, selection).await?;
             preview.counts.push((state, found.count));
             preview.last = preview.last.max(found.last);
             preview.has_runs |= found.has_runs;

@@ -1,6 +1,5 @@
 //! `quorate queue causes`: the failed jobs of a queue, grouped by their errors.
 
-use super::filter::search_failure;
 use crate::errors::Outcome;
 use crate::output::Output;
 use crate::view::CauseReport;
@@ -19,7 +18,7 @@ pub(super) struct CausesOptions {
 impl CausesOptions {
     pub(super) async fn run(self, client: &Queue, output: Output) -> Outcome {
         let queue = client.inspect(&self.queue).await?;
-        let causes = client.causes(&self.queue).await.map_err(search_failure)?;
+        let causes = client.causes(&self.queue).await?;
         output.print(&CauseReport::new(queue, causes, self.limit as usize))
     }
 }

@@ -1,15 +1,13 @@
 //! The options that select jobs, which `jobs list`, `queue retry` and `queue cancel` share.
 
-use crate::errors::Failure;
 use crate::output::Output;
 use crate::parse;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_core::error::Hint;
-use quorate_work_queue::errors::Code;
+use quorate_work_queue::Queue;
 use quorate_work_queue::jobs::{JobFilter, State};
 use quorate_work_queue::queues::Name;
-use quorate_work_queue::{Error, Queue};
 use std::sync::Arc;
 
 /// The number of hexadecimal digits in the ID of a cause.
@@ -103,22 +101,4 @@ fn cause_id(text: &str) -> Result<String, String> {
         ));
     }
     Ok(id)
-}
-
-/// Returns the failure of a search. Servers of earlier versions do not know the request, and give no reason.
-pub(super) fn search_failure(error: Error) -> Failure {
-    if error.code != Code::Unimplemented {
-        return error.into();
-    }
-    Failure::refused("these servers cannot search or group jobs")
-        .with_hint(Hint::command(
-            "upgrade them, and run",
-            ["cluster", "upgrade"],
-            "",
-        ))
-        .with_hint(Hint::command(
-            "until then, search the output of",
-            ["jobs", "list", "QUEUE", "--all"],
-            "with grep",
-        ))
 }

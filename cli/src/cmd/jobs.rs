@@ -1,6 +1,6 @@
 //! `quorate jobs`: jobs and their outcomes.
 
-use super::filter::{FilterOptions, search_failure};
+use super::filter::FilterOptions;
 use super::job_log::JobLog;
 use super::outputs::Outputs;
 use crate::connect::Target;
@@ -149,7 +149,7 @@ impl Jobs {
             } => {
                 let limit = if *all { u32::MAX } else { *limit };
                 let jobs = async |limit| client.jobs(queue, filter.filter(), limit).await;
-                let page = Page::read(limit, jobs).await.map_err(search_failure)?;
+                let page = Page::read(limit, jobs).await?;
                 page.print(output, "add --all, or raise --limit")?;
                 if page.items.is_empty() {
                     filter.report_unknown_cause(client, queue, output).await;

@@ -241,15 +241,7 @@ fn failure(error: Error, state: &str) -> Failure {
 
 async fn source(name: &str, connection: Connection) -> Outcome<Cluster> {
     check(name, &connection).await?;
-    let blobs = match connection.existing_blobs().await {
-        Ok(None) => {
-            let config = connection.settings.cluster()?;
-            Box::pin(Blobs::of_old_servers(&config))
-                .await
-                .map_err(Failure::from)
-        }
-        blobs => blobs,
-    };
+    let blobs = connection.existing_blobs().await;
     Ok(cluster(name, connection, blobs))
 }
 
@@ -259,10 +251,7 @@ async fn target(name: &str, connection: Connection) -> Outcome<Cluster> {
     let config = connection.settings.cluster()?;
     // The move also works if the servers offer no store, or no node reports its memory.
     let served = match connection.settings.blobs {
-        Some(_) => Box::pin(Blobs::of_old_servers(&config))
-            .await
-            .ok()
-            .flatten(),
+        Some(_) => Box::pin(Blobs::of_servers(&config)).await.ok().flatten(),
         None => None,
     };
     let states = describe_each(&config, DESCRIBE_MAX).await;

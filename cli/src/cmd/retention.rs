@@ -22,7 +22,7 @@ pub(super) struct RetentionOptions {
     #[arg(long, value_name = "TIME", value_parser = parse::retention)]
     retention_completed: Option<u64>,
     /// How long dead jobs are kept; 14 days in a new queue
-    #[arg(long, alias = "dead-retention", value_name = "TIME", value_parser = parse::retention)]
+    #[arg(long, value_name = "TIME", value_parser = parse::retention)]
     pub(super) retention_dead: Option<u64>,
     /// How long cancelled jobs are kept
     #[arg(long, value_name = "TIME", value_parser = parse::retention)]

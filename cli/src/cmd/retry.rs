@@ -56,7 +56,7 @@ impl RetryOptions {
         if let Some(target) = self.to.as_ref().filter(|_| self.filter.origin.is_none()) {
             self.warn_of_other_origins(to, target, output).await?;
         }
-        // The retry does not depend on the requests for advice, which a role or an old server may not allow.
+        // The retry does not depend on the requests for advice, which a role may not allow.
         let mut source = None;
         if self.to.is_none() && (self.to_origin || self.filter.origin.is_some()) {
             source = client.inspect(&self.queue).await.ok();

@@ -39,28 +39,17 @@ pub(crate) struct Remote {
 }
 
 impl Blobs {
-    /// Returns the store of these servers, or `None` if they have none or are too old to offer it. It serves downloads,
+    /// Returns the store of these servers, or `None` if they have none. It serves downloads,
     /// [`Queue::upload`](crate::Queue::upload) and the cleanup, but no worker.
     #[doc(hidden)]
     pub async fn of_servers(config: &ClientConfig) -> Result<Option<Self>, Error> {
-        // Older servers reject this parameter.
-        Self::probe(config, "?offset=0").await
-    }
-
-    /// Like [`Blobs::of_servers`], but also for version 0.1.1, which serves only downloads from their first byte.
-    #[doc(hidden)]
-    pub async fn of_old_servers(config: &ClientConfig) -> Result<Option<Self>, Error> {
-        Self::probe(config, "").await
-    }
-
-    async fn probe(config: &ClientConfig, query: &str) -> Result<Option<Self>, Error> {
         let store = Arc::new(Remote {
             transport: Arc::new(Transport::new(config)?),
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
         });
         // Each role may request this reference to a list, and the response does not wait for the store.
         let list = format!("{OWN}0/submitted/{}/0/files/_list-of-0", "0".repeat(64));
-        let path = format!("{}{query}", path_of(&list));
+        let path = path_of(&list);
         let probe = store.get(Method::GET, &path, Retries::short()).await;
         match probe {
             Err(error) if error.code == Code::NotFound => Ok(Some(Self::of(store))),
