@@ -1,13 +1,14 @@
 //! Three queue nodes and three workers, as separate processes on this host.
 
 use super::QUEUE;
-use super::http;
 use super::ports::Ports;
 use super::process::{Process, Recipe};
 use crate::ffmpeg::tether;
 use anyhow::{Context as _, anyhow, bail};
+use quorate_core::runtime::healthcheck;
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -285,7 +286,7 @@ impl Node {
         let end = Instant::now() + READY;
         loop {
             self.process.check()?;
-            let answer = http::get(self.ops, "/readyz").await;
+            let answer = get(self.ops, "/readyz").await;
             match answer {
                 Ok((200, _)) => {
                     self.id = self.info().await?.node_id.unwrap_or(self.id);
@@ -310,9 +311,18 @@ impl Node {
     }
 
     async fn info(&self) -> anyhow::Result<Info> {
-        let (_, body) = http::get(self.api, "/v1/info").await?;
+        let (_, body) = get(self.api, "/v1/info").await?;
         Ok(serde_json::from_str(&body)?)
     }
+}
+
+/// Sends a `GET` request to a port of this host. Returns the status and the body.
+async fn get(port: u16, path: &'static str) -> anyhow::Result<(u16, String)> {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let address = (Ipv4Addr::LOCALHOST, port).into();
+    let response = tokio::task::spawn_blocking(move || healthcheck::get(address, path, TIMEOUT));
+    let response = response.await?;
+    response.with_context(|| format!("no response from port {port}"))
 }
 
 /// The response to `GET /v1/info`.

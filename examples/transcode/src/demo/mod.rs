@@ -12,7 +12,6 @@ pub mod bench_batch;
 pub mod cluster;
 pub mod crashes;
 pub mod family;
-pub mod http;
 pub mod ports;
 pub mod process;
 pub mod pulse;
