@@ -6,11 +6,12 @@ use quorate_core::runtime::roles::Roles;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{Pattern, Settings, telemetry};
 use quorate_core::supervisor::script;
+use quorate_core::text::parse_size;
 use quorate_store_postgres::PostgresStore;
 use quorate_work_queue::check;
 use quorate_work_queue::machine::{Command, PipelineSpec};
 use std::collections::BTreeMap;
-use std::io::{self, Cursor};
+use std::io;
 
 pub(super) const VARIABLES: &str = "QUORATE_STORE=postgres://u:p@h/d\nQUORATE_BLOBS=s3://b/p\nQUORATE_BACKUP=gs://b/p\n\
     QUORATE_SERVERS=a:1,https://[::1]:2\nQUORATE_RAFT_TIMEOUT_MS=500\nQUORATE_STATEFUL_SET=q\nQUORATE_LISTEN=[::]:1\n\
@@ -104,6 +105,19 @@ pub(super) fn pipeline(input: &[u8]) -> String {
     results.join(" ")
 }
 
+/// Parses a size. What is shown of it is a size too, unless it is rounded up to the limit.
+pub(super) fn size(input: &[u8]) -> String {
+    let bytes = parse_size(&String::from_utf8_lossy(input));
+    if let Ok(bytes @ ..0xf000_0000_0000_0000) = bytes {
+        let shown = parse_size(&quorate_core::text::size(bytes)).expect("a size that was shown");
+        assert!(
+            shown.abs_diff(bytes) <= bytes / 16,
+            "{bytes} became {shown}"
+        );
+    }
+    outcome(bytes)
+}
+
 pub(super) fn text_seeds() -> Vec<Vec<u8>> {
     let text = "\u{feff}#!/usr/bin/env sh\r\n\u{1f600}\rb\n";
     let utf16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
@@ -119,9 +133,16 @@ pub(super) fn text_seeds() -> Vec<Vec<u8>> {
 /// Reads a file as a whole, by lines, and as a script.
 pub(super) fn text(input: &[u8]) -> String {
     let whole = encoding::decode(input);
-    let lines: io::Result<Vec<String>> = Lines::new(Cursor::new(input.to_vec()), 64).collect();
+    let in_pieces = io::BufReader::with_capacity(3, input);
+    let lines: io::Result<Vec<String>> = Lines::new(in_pieces, 64).collect();
     if let Ok(lines) = &lines {
-        assert!(lines.iter().all(|it| it.len() <= 64), "{lines:?}");
+        assert!(lines.iter().all(|line| line.len() <= 64), "{lines:?}");
+        let whole = whole.as_ref().expect("each line is valid");
+        assert!(!whole.contains(['\0', '\r']), "{whole:?}");
+        let expected = whole
+            .lines()
+            .map(|line| line.trim_start_matches('\u{feff}'));
+        assert!(expected.eq(lines), "{whole:?} is not {lines:?}");
     }
     let file = file_with(input);
     let error = script::explain(file.path().as_os_str(), io::ErrorKind::NotFound.into());

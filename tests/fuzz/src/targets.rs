@@ -424,6 +424,11 @@ pub const TARGETS: &[Target] = &[
         run: settings::text,
     },
     Target {
+        name: "sizes",
+        seeds: || vec![b"4096".to_vec(), b"1.5GiB".to_vec(), b"10 MB".to_vec()],
+        run: settings::size,
+    },
+    Target {
         name: "prefixes",
         seeds: || vec![b"/a/, /b:c".to_vec()],
         run: prefix,

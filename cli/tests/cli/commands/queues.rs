@@ -17,11 +17,11 @@ fn an_operator_pauses_redrives_purges_and_deletes() {
         "--lease",
         "5s",
         "--max-bytes",
-        "1MiB",
+        "1.5MiB",
     ]);
     assert_eq!(
         (&set["max_attempts"], &set["lease_ms"], &set["max_bytes"]),
-        (&json!(1), &json!(5_000), &json!(1 << 20))
+        (&json!(1), &json!(5_000), &json!(3 << 19))
     );
     let kept = dev.json(&["queue", "set", "q", "--stall", "1m"]);
     assert_eq!(

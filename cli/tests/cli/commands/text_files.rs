@@ -66,6 +66,34 @@ fn the_lines_of_stdin_are_the_same_in_each_form() {
     assert_eq!(items, ["süß", "2"].repeat(3));
 }
 
+#[test]
+fn other_bytes_are_refused_with_their_cause_and_line() {
+    let dev = Dev::start();
+    let file = dev.path("file.toml");
+    let path = file.to_str().unwrap();
+    for (bytes, line, cause) in [
+        (&b"\n# secret \xfc\n"[..], "line 2", "not valid UTF-8"),
+        (b"\n# secret\0\n", "line 2", "NUL"),
+        (b"#\0\n\0", "line 1", "UTF-16 without a byte order mark"),
+        (b"\xff\xfe#\0\x3c\xd8\n\0", "line 1", "not valid UTF-16"),
+    ] {
+        std::fs::write(&file, bytes).unwrap();
+        for args in [
+            &["config", "hash", path][..],
+            &["config", "show", "--config", path],
+            &["pipeline", "show", path],
+            &["submit", "q", "--lines"],
+        ] {
+            let mut command = dev.command(args);
+            let output = command.stdin(File::open(&file).unwrap()).output().unwrap();
+            let error = text(&output.stderr);
+            assert!(!output.status.success(), "{args:?}");
+            assert!(error.contains(line) && error.contains(cause), "{error}");
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}
+
 /// Version 0.1.0 stored the carriage returns of a file.
 #[test]
 fn a_worker_serves_a_pipeline_that_was_stored_with_the_line_ends_of_its_file() {
