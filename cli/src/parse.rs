@@ -1,5 +1,7 @@
 //! Parsers for the values of options.
 
+pub(crate) use quorate_core::text::parse_size as bytes;
+
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_work_queue::machine::{State, limits};
 use serde::de::DeserializeOwned;
@@ -49,29 +51,6 @@ pub(crate) fn retention(text: &str) -> Result<u64, String> {
         return Err(format!("the range is {min_s}s to {max_days}days"));
     }
     Ok(ms)
-}
-
-/// Parses a number of bytes: `4096`, `64KiB`, `8GiB`.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match &text[digits.len()..] {
-        "" | "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        "TiB" => 40,
-        unit => {
-            return Err(format!(
-                "{unit:?} is not a unit; use B, KiB, MiB, GiB or TiB"
-            ));
-        }
-    };
-    let number: u64 = digits
-        .parse()
-        .map_err(|_| format!("{text:?} is not a number of bytes; write it as 4096 or 64KiB"))?;
-    number
-        .checked_mul(1 << shift)
-        .ok_or_else(|| "the number is too large".to_owned())
 }
 
 /// Parses a label: `KEY=VALUE`.
@@ -137,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_sizes_need_a_valid_unit_and_cannot_overflow() {
+    fn times_need_a_valid_unit_and_cannot_overflow() {
         assert_eq!(millis("1m 30s"), Ok(90_000));
         assert_eq!(millis("0"), Ok(0));
         for bad in [
@@ -149,11 +128,6 @@ mod tests {
             "400days",
         ] {
             assert!(millis(bad).is_err() && time(bad).is_err(), "{bad}");
-        }
-        assert_eq!(bytes("64KiB"), Ok(65_536));
-        assert_eq!(bytes("7"), Ok(7));
-        for bad in ["", "KiB", "1kb", "-1", "99999999999TiB", "1.5GiB"] {
-            assert!(bytes(bad).is_err(), "{bad}");
         }
     }
 }

@@ -132,10 +132,7 @@ async fn paced(options: &WorkQueue, nodes: &Nodes, per_second: u32, ms: u64) -> 
 }
 
 fn size(bytes: u32) -> String {
-    match bytes >> 10 {
-        0 => format!("{bytes} B"),
-        kib => format!("{kib} KiB"),
-    }
+    quorate_core::text::size(bytes.into())
 }
 
 pub(super) fn table(sweep: &Sweep) -> String {

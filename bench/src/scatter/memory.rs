@@ -3,6 +3,7 @@
 use super::leaves::{Behavior, Leaves};
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
+use quorate_core::text::size;
 use quorate_scatter_gather::Scatter;
 use quorate_scatter_gather::merge::MergeSpec;
 use quorate_scatter_gather::pool::Protocol;
@@ -81,14 +82,13 @@ fn own_memory(line: &str) -> Result<u64> {
 }
 
 pub(super) fn table(found: &Memory) -> String {
-    let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
     super::fields([
         ("shards", found.shards.to_string()),
         ("calls in flight", found.calls.to_string()),
-        ("responses", mib(found.answered as u64)),
+        ("responses", size(found.answered as u64)),
         ("result", format!("{} bytes, 100 hits", found.result)),
-        ("resident memory before", mib(found.before)),
-        ("maximum above that", mib(found.growth)),
+        ("resident memory before", size(found.before)),
+        ("maximum above that", size(found.growth)),
         ("time", format!("{:.2} s", found.seconds)),
     ])
 }

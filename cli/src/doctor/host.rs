@@ -2,6 +2,7 @@
 
 use super::Report;
 use quorate_core::error::Hint;
+use quorate_core::text::size;
 use quorate_core::tls::Validity;
 use quorate_proto::cluster::{Certificate, Disk, Host};
 
@@ -37,9 +38,9 @@ impl Report {
                 "memory",
                 subject,
                 &format!(
-                    "QUORATE_MEMORY_BYTES is {} MiB, but the kernel allows {} MiB",
-                    host.memory_bytes >> 20,
-                    host.memory_limit_bytes >> 20
+                    "QUORATE_MEMORY_BYTES is {}, but the kernel allows {}",
+                    size(host.memory_bytes),
+                    size(host.memory_limit_bytes)
                 ),
                 &format!(
                     "set `QUORATE_MEMORY_BYTES={}`, or raise the memory limit of the container",
@@ -121,9 +122,9 @@ impl Report {
                 "free_space",
                 subject,
                 &format!(
-                    "only {} of {} MiB are free for {dir}",
-                    disk.free_bytes >> 20,
-                    disk.total_bytes >> 20
+                    "only {} of {} are free for {dir}",
+                    size(disk.free_bytes),
+                    size(disk.total_bytes)
                 ),
                 &format!(
                     "enlarge the volume that `df -h {dir}` shows, or remove other files from it"

@@ -1,5 +1,7 @@
 //! Human-readable times, sizes and bytes.
 
+pub(crate) use quorate_core::text::{duration, size};
+
 use quorate_core::clock;
 use quorate_core::text::count;
 use quorate_core::types::LogTime;
@@ -58,31 +60,6 @@ pub(super) fn age(time: LogTime) -> String {
     duration(LogTime(clock::wall_ms()).saturating_ms_since(time))
 }
 
-/// Returns a duration with at most two units.
-pub(crate) fn duration(ms: u64) -> String {
-    let (seconds, rest) = (ms / 1_000, ms % 1_000);
-    match seconds {
-        0 => format!("{rest}ms"),
-        1..=9 => format!("{seconds}.{}s", rest / 100),
-        10..=59 => format!("{seconds}s"),
-        60..=3_599 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        3_600..=86_399 => format!("{}h{:02}m", seconds / 3_600, seconds / 60 % 60),
-        _ => format!("{}d{:02}h", seconds / 86_400, seconds / 3_600 % 24),
-    }
-}
-
-/// Returns a number of bytes with a unit.
-pub(super) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut unit = 0;
-    let mut scaled = bytes;
-    while scaled >= 10_240 && unit + 1 < UNITS.len() {
-        scaled /= 1_024;
-        unit += 1;
-    }
-    format!("{scaled} {}", UNITS[unit])
-}
-
 /// Returns the beginning of a payload or a result for a cell of a table.
 pub(super) fn excerpt(bytes: &[u8]) -> String {
     const CHARS: usize = 60;
@@ -113,13 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_sizes_are_readable() {
-        let shown: Vec<_> = [7, 1_250, 59_999, 61_000, 3_700_000, 90_000_000]
-            .map(duration)
-            .into();
-        assert_eq!(shown, ["7ms", "1.2s", "59s", "1m01s", "1h01m", "1d01h"]);
-        assert_eq!(size(10_239), "10239 B");
-        assert_eq!(size(5 << 20), "5120 KiB");
+    fn each_time_can_be_shown() {
         let time = instant(LogTime(1_700_000_000_123));
         assert_eq!(time, "2023-11-14T22:13:20.123Z");
         // A producer can choose any time for a job.

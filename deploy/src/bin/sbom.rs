@@ -66,13 +66,9 @@ fn main() -> anyhow::Result<()> {
         .unwrap_or_default();
     let subject = Subject {
         binary: name,
-        sha256: hex(&Sha256::digest(&binary)),
+        sha256: hex::encode(Sha256::digest(&binary)),
     };
     let bom = bom::write(&subject, &String::from_utf8(tree.stdout)?, &lock)?;
     println!("{}", serde_json::to_string_pretty(&bom)?);
     Ok(())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -47,7 +47,7 @@ impl Destination {
             );
         }
         if let Some(url) = output.to_str()
-            && let Some(("s3" | "gs" | "az", _)) = url.split_once("://")
+            && quorate_core::buckets::is_url(url)
         {
             let is_folder = url.ends_with('/') || url.matches('/').count() < 3;
             if !is_directory && (is_folder || !has_extension(output, extensions)) {

@@ -3,6 +3,8 @@
 
 pub(crate) mod progress_log;
 
+pub(crate) use quorate_core::text::size;
+
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::fmt::Display;
 use std::io::Write as _;
@@ -33,21 +35,7 @@ pub(crate) fn clock(seconds: f64) -> String {
 
 /// Formats a time with its units.
 pub(crate) fn duration(seconds: f64) -> String {
-    match seconds.round() as u64 {
-        ..60 => clock(seconds),
-        whole @ ..3600 => format!("{} min {} s", whole / 60, whole % 60),
-        whole => format!("{} h {} min", whole / 3600, whole / 60 % 60),
-    }
-}
-
-/// Formats a number of bytes.
-pub(crate) fn size(bytes: u64) -> String {
-    match bytes as f64 {
-        bytes @ ..1e6 => format!("{:.0} kB", bytes / 1e3),
-        bytes @ ..1e9 => format!("{:.1} MB", bytes / 1e6),
-        bytes @ ..1e12 => format!("{:.2} GB", bytes / 1e9),
-        bytes => format!("{:.2} TB", bytes / 1e12),
-    }
+    quorate_core::text::duration((seconds * 1e3).round() as u64)
 }
 
 /// Prints the progress of the work.
@@ -162,6 +150,8 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    pub(crate) use quorate_core::text::size;
+
     use indicatif::TermLike;
     use std::io;
     use std::sync::mpsc;

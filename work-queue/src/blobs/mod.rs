@@ -38,6 +38,7 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use percent_encoding::percent_decode_str;
+use quorate_core::draft::{self, Draft};
 use std::fmt;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -454,11 +455,13 @@ impl Blobs {
     pub async fn fetch(&self, blob: &Blob, to: &Path) -> Result<Blob, BlobError> {
         let part = to.with_file_name(temporary_name());
         let failed = |error| BlobError::failed(to.display().to_string(), error);
-        let file = std::fs::File::create_new(&part).map_err(failed)?;
-        // The guard also runs if the future is dropped. After the rename, it finds no file.
-        scopeguard::defer! { _ = std::fs::remove_file(&part); }
+        let draft = Draft::create(&part, draft::ORDINARY).map_err(failed)?;
+        let file = draft.file().try_clone().map_err(failed)?;
         let found = self.copy(blob, file).await?;
-        tokio::fs::rename(&part, to).await.map_err(failed)?;
+        let target = to.to_owned();
+        blocking(move || draft.rename(&target))
+            .await
+            .map_err(failed)?;
         Ok(found)
     }
 
@@ -630,10 +633,7 @@ pub(crate) fn is_plain(name: &str) -> bool {
 
 /// Whether a reference is a URL that can point into a blob store.
 pub(crate) fn is_url(uri: &str) -> bool {
-    matches!(
-        uri.split_once("://"),
-        Some(("file" | "s3" | "gs" | "az", _))
-    )
+    uri.starts_with("file://") || quorate_core::buckets::is_url(uri)
 }
 
 /// Returns the last segment of a reference, without the escapes of a URL.

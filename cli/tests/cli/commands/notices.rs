@@ -24,7 +24,7 @@ fn a_shorter_retention_counts_the_dead_jobs_that_it_deletes() {
         "{error}"
     );
     let new = run(&dev, 0, "queue set new --retention-completed 1h");
-    assert!(new.0.contains("dead 14d00h") && new.1.is_empty(), "{new:?}");
+    assert!(new.0.contains("dead 14d") && new.1.is_empty(), "{new:?}");
     let notice = run(&dev, 0, "queue set q --retention 1h").1;
     assert!(
         notice.contains("default of 14 days") && !notice.contains("loses"),

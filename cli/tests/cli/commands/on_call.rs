@@ -154,12 +154,12 @@ fn a_list_that_is_cut_says_so_in_a_pipe_and_in_its_document() {
 fn the_retention_of_dead_jobs_changes_only_on_request() {
     let dev = Dev::start();
     for (options, shown) in [
-        ("", "dead 14d00h"),
-        ("--retention-completed 1h", "dead 14d00h"),
-        ("--retention-completed 1d --retention-dead 1d", "  1d00h\n"),
-        ("--retention-dead 30d", "dead 30d00h"),
-        ("--retention 2h", "  2h00m\n"),
-        ("--retention-dead 14d", "dead 14d00h"),
+        ("", "dead 14d"),
+        ("--retention-completed 1h", "dead 14d"),
+        ("--retention-completed 1d --retention-dead 1d", "  1d\n"),
+        ("--retention-dead 30d", "dead 30d"),
+        ("--retention 2h", "  2h\n"),
+        ("--retention-dead 14d", "dead 14d"),
     ] {
         let queue = run(&dev, 0, &format!("queue set q {options}")).0;
         assert!(queue.contains(shown), "{options}: {queue}");

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-const UPGRADE: &str = r"`helm upgrade q CHART --version 1.2.3 -n media --reuse-values --wait --set-file pipelines.p.file=p.json --set-file 'pipelines.p.scripts.s\.sh=s.sh'`";
+const UPGRADE: &str = r#"`helm upgrade q CHART --version 1.2.3 -n media --reuse-values --wait --set-file 'pipelines.p.file=p.json' --set-file "pipelines.p.scripts.s\\.sh=s.sh"`"#;
 
 /// Returns the processes of `kubectl port-forward`, in the order of their start.
 fn forwards(release: &Release) -> Vec<Pid> {

@@ -1,6 +1,7 @@
 //! Writes the commands that the summary advises: that of the user, with other options or other films.
 
 use super::file::from_here;
+use quorate_core::text::{is_control, shell_word};
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
@@ -98,9 +99,7 @@ fn quoted(word: &OsStr) -> String {
             format!("{}URL", text.split_once("postgres").unwrap_or_default().0)
         }
         Some(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
-        Some(text) if !text.contains(quorate_core::text::is_control) => {
-            format!("'{}'", text.replace('\'', r"'\''"))
-        }
+        Some(text) if !text.contains(is_control) => shell_word(text),
         _ => format!("$'{}'", bytes.escape_ascii()),
     }
 }

@@ -145,7 +145,7 @@ impl File {
 /// Returns an argument that names a place in a bucket, without a final slash.
 pub(super) fn bucket_url(argument: &Path) -> Option<&str> {
     let url = argument.to_str()?;
-    matches!(url.split_once("://")?.0, "s3" | "gs" | "az").then(|| url.trim_end_matches('/'))
+    quorate_core::buckets::is_url(url).then(|| url.trim_end_matches('/'))
 }
 
 /// Returns the absolute path without links for a file that need not exist. A URL stays as it is.

@@ -56,8 +56,7 @@ fn checksum(numbers: impl Iterator<Item = u128>) -> String {
     for number in numbers {
         hasher.update(number.to_be_bytes());
     }
-    let bytes = hasher.finalize().into_iter().take(CHECKSUM_BYTES);
-    bytes.map(|byte| format!("{byte:02x}")).collect()
+    quorate_core::text::hex(&hasher.finalize()[..CHECKSUM_BYTES])
 }
 
 /// Returns the display times of the packets in ascending order.

@@ -100,8 +100,7 @@ impl Cache {
 
 /// Returns the SHA-256 hash in hexadecimal digits.
 pub(super) fn hash(text: &str) -> String {
-    let digest = Sha256::digest(text.as_bytes());
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    quorate_core::text::hex(&Sha256::digest(text.as_bytes()))
 }
 
 #[cfg(test)]

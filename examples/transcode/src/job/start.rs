@@ -7,7 +7,6 @@ use super::watch::worker_advice;
 use crate::ffmpeg::Failure;
 use crate::film::settings::Settings;
 use crate::item::Request;
-use crate::item::payload::Payload;
 use anyhow::Context as _;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_work_queue::Queue;
@@ -79,11 +78,7 @@ pub(crate) async fn start_in(
     std::os::unix::fs::symlink(source, &link).context("cannot create a temporary file")?;
     let blob = queue.upload(&link).await?;
     let key = key(&blob.sha256, place, &request.settings)?;
-    let payload = Payload {
-        content: request,
-        is_guarded: request.settings.has_newer_options(),
-    };
-    let mut item = queue.item(&payload).await?;
+    let mut item = queue.item(request).await?;
     item.inputs.push(blob.clone());
     item.labels.push((LABEL.into(), key.as_str().into()));
     let mut new = NewRun::new(vec![item]);
@@ -133,7 +128,7 @@ fn key(content: &str, place: &[u8], settings: &Settings) -> anyhow::Result<Strin
     };
     let parts = serde_json::to_vec(&(content, place, settings, PLAN_VERSION))?;
     let hash = Sha256::digest(parts);
-    Ok(hash[..16].iter().map(|it| format!("{it:02x}")).collect())
+    Ok(quorate_core::text::hex(&hash[..16]))
 }
 
 #[cfg(test)]

@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(
             found(include_str!("recorded/faulty.csv")),
             [
-                "190 to 300 s: shard south of f is far slower than the other shards. Its fastest replica typically takes 207 ms, and the median shard 33 ms."
+                "190 to 300 s: shard south of f is far slower than the other shards. Its fastest replica typically takes 207ms, and the median shard 33ms."
             ]
         );
     }

@@ -67,7 +67,8 @@ fn invalid_url(name: &str) -> String {
     format!("{name} is invalid; write https://host:port or http://host:port, without credentials")
 }
 
-/// Returns the content of the file that the variable `name` names.
+/// Returns the content of the file that the variable `name` names. Unlike those of `files::read`, its errors do not show the path,
+/// because the variable can contain the credentials by mistake.
 pub(super) fn read_file(name: &str, path: impl AsRef<std::path::Path>) -> Result<String, String> {
     use std::io::Read as _;
     /// The limit on the size of a file with credentials.

@@ -180,8 +180,8 @@ fn a_real_queue_is_stuck_only_while_no_worker_can_run_its_jobs() {
     assert_eq!(
         found(include_str!("../recorded/waiting-faulty.csv")),
         [
-            "190 to 260 s: queue q has been stuck for 2 min 19 s, with 167 ready jobs. No worker has requested work from queue q for 2m 19s.",
-            "470 to 520 s: queue q has been stuck for 1 min 59 s, with 3 ready jobs. No worker provides gpu=1."
+            "190 to 260 s: queue q has been stuck for 2m19s, with 167 ready jobs. No worker has requested work from queue q for 2m 19s.",
+            "470 to 520 s: queue q has been stuck for 1m59s, with 3 ready jobs. No worker provides gpu=1."
         ]
     );
 }
@@ -200,20 +200,20 @@ fn a_queue_that_grows_has_a_time_until_its_quota_and_a_burst_has_none() {
     };
     assert_eq!(
         finds(grow),
-        "queue q grows faster than it drains, and reaches its quota in about 1 h 13 min. In a minute, 228 jobs are enqueued and 108 are completed. 1,180 are ready."
+        "queue q grows faster than it drains, and reaches its quota in about 1h13m. In a minute, 228 jobs are enqueued and 108 are completed. 1,180 are ready."
     );
     let large = finds(|step, it| {
         grow(step, it);
         it.queues[0].bytes = it.queues[0].settings.max_bytes / 2;
     });
-    assert!(large.contains("in about 9 min"), "{large}");
+    assert!(large.contains("in about 9m"), "{large}");
     let on_disks = finds(|step, it| {
         grow(step, it);
         it.queues[0].settings.max_bytes = 1 << 53;
         (it.queues[0].bytes, it.room_bytes) = (1 << 30, Some(1 << 30));
     });
     assert!(
-        on_disks.contains("fills the disks in about 9 min"),
+        on_disks.contains("fills the disks in about 9m"),
         "{on_disks}"
     );
     let with_dead = |held_dead| {
@@ -248,7 +248,7 @@ fn a_queue_is_stuck_without_a_worker_but_not_if_it_is_paused_busy_or_limited() {
     assert!(hints[5].is_empty());
     assert_eq!(
         hints[6],
-        ["queue q has been stuck for 1 min, with 7 ready jobs. No worker provides gpu=1."]
+        ["queue q has been stuck for 1m, with 7 ready jobs. No worker provides gpu=1."]
     );
     never_finds(|step, it| {
         wait(Rule::NoWorker, "", true)(step, it);
@@ -279,7 +279,7 @@ fn a_queue_is_stuck_even_if_each_job_dies_before_it_has_waited_for_a_minute() {
         replay(|step, it| wait(Rule::Resources, step, it)),
     ] {
         assert!(hints[5].is_empty());
-        assert!(hints[6][0].starts_with("queue q has been stuck for 1 min,"));
+        assert!(hints[6][0].starts_with("queue q has been stuck for 1m,"));
     }
     // A worker completes jobs between the samples.
     never_finds(|step, it| wait(Rule::NoWorker, step, it));
@@ -295,9 +295,7 @@ fn a_job_is_slow_only_compared_with_its_peers() {
     let hang = |_, it: &mut Observed| it.workers[1].jobs[0].started = LogTime(0);
     let found = finds(hang);
     assert!(
-        found.ends_with(
-            "It has run for 9 min 50 s on b. The last 1,062 jobs took 1.6 s on average."
-        ),
+        found.ends_with("It has run for 9m50s on b. The last 1,062 jobs took 1.6s on average."),
         "{found}"
     );
     never_finds(|step, it| {
@@ -320,7 +318,7 @@ fn a_worker_stands_out_only_if_the_others_do_better() {
     never_finds(|step, it| it.workers[0].queues[0].failed = step / 2);
     assert_eq!(
         finds(|step, it| it.workers[2].queues[0].completed = step),
-        "worker c of q is slower than the others. It holds a job for about 10 s, and the median worker for 1.6 s."
+        "worker c of q is slower than the others. It holds a job for about 10s, and the median worker for 1.6s."
     );
     never_finds(|step, it| {
         let larger = &mut it.workers[0].queues[0];
@@ -353,7 +351,7 @@ fn dead_jobs_are_reported_with_their_deletion_and_the_command_for_their_causes()
     assert_eq!(
         hints[0],
         [
-            "queue q has 3,000 dead jobs. The first is deleted at 1970-01-15 00:00 UTC, in 14 d. `quorate queue causes q` shows the errors."
+            "queue q has 3,000 dead jobs. The first is deleted at 1970-01-15 00:00 UTC, in 14d. `quorate queue causes q` shows the errors."
         ]
     );
     never_finds(|_, observed| observed.queues[0].counts.dead = 3_000);

@@ -78,8 +78,7 @@ impl Syntax {
             };
             units.has_reset |= self.resets.contains(&kind);
             if self.parameter_sets.contains(&kind) && !is_in_header(header, &unit) {
-                let digits = Sha256::digest(&unit).into_iter();
-                let checksum = digits.map(|byte| format!("{byte:02x}")).collect();
+                let checksum = quorate_core::text::hex(&Sha256::digest(&unit));
                 units.new_sets.insert(checksum);
             }
         }

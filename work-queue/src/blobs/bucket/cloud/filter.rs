@@ -75,7 +75,7 @@ fn filter_listing(
         key: String,
     }
     let body = response.body().clone();
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+    let body = quorate_core::encoding::without_mark(&body);
     check_document(body, Some(member))?;
     let mut reader = quick_xml::Reader::from_reader(body);
     let (mut kept, mut skipped) = (Vec::new(), Vec::new());

@@ -173,7 +173,6 @@ impl CredentialsFile {
         let header = format!("[{}]", self.profile);
         let value = |name: &str| {
             let lines = text
-                .trim_start_matches('\u{feff}')
                 .lines()
                 .map(str::trim)
                 .skip_while(|line| *line != header)
