@@ -48,7 +48,7 @@ pub use net::tls;
 pub use net::{client, grpc_channel};
 pub use net::{dns, greeting, grpc_status, grpc_timeout, store, token, version};
 pub use pure::{
-    codec, error, hash, json_decoder, lease, legacy, machine, metrics, pressure, table, text,
+    codec, error, fixed_words, hash, json_decoder, lease, machine, metrics, pressure, table, text,
     types, value,
 };
 pub use request::{access, budget, key, retry, sequence, service};

@@ -1,4 +1,4 @@
-//! Checks that only `core/src/pure/legacy.rs` looks for words in the text of an error. Other code matches a reason.
+//! Checks that only `core/src/pure/fixed_words.rs` looks for words in the text of an error. Other code matches a reason.
 
 /// The fields that hold the text of an error.
 const TEXTS: [&str; 2] = [".detail", ".message"];
@@ -50,6 +50,6 @@ fn no_product_code_reads_the_text_of_an_error() {
     });
     assert!(
         files.is_empty(),
-        "give the error a `Reason`, or move the search to core/src/pure/legacy.rs: {files:?}"
+        "give the error a `Reason`, or move the search to core/src/pure/fixed_words.rs: {files:?}"
     );
 }

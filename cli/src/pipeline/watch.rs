@@ -13,7 +13,7 @@ use clap::Args;
 use failures::{Failures, held, with_blobs};
 use lack::Reports;
 use quorate_core::error::Hint;
-use quorate_core::legacy::{Lack, lack_in};
+use quorate_core::fixed_words::{Lack, lack_in};
 use quorate_core::text::on_one_line;
 use quorate_runner::choice::is_stuck;
 use quorate_runner::failures::{check_no_dead_jobs, skip_dead_jobs};

@@ -2,11 +2,11 @@
 
 pub mod codec;
 pub mod error;
+pub mod fixed_words;
 pub mod hash;
 mod hint;
 pub mod json_decoder;
 pub mod lease;
-pub mod legacy;
 pub mod machine;
 pub mod metrics;
 pub mod pressure;

@@ -229,7 +229,7 @@ fn is_by_end_signal(exit: Exit) -> bool {
 fn failed(exit: Exit, fault: Option<Failure>, process: &Process) -> Failure {
     let error = match exit {
         Exit::Code(EXIT_RETRY) => "the command requested a later attempt (exit code 75)".to_owned(),
-        Exit::Code(EXIT_DEAD) => quorate_core::legacy::NO_ATTEMPT_CAN_SUCCEED.to_owned(),
+        Exit::Code(EXIT_DEAD) => quorate_core::fixed_words::NO_ATTEMPT_CAN_SUCCEED.to_owned(),
         Exit::Code(code) => format!("the command exited with code {code}"),
         Exit::Signal(signal) => format!("the command was killed by signal {signal}"),
     };

@@ -3,7 +3,7 @@
 use super::{Mode, release};
 use crate::advice::Adviser;
 use crate::tunnel;
-use quorate_core::legacy::Lack;
+use quorate_core::fixed_words::Lack;
 use quorate_work_queue::Queue;
 use quorate_work_queue::pipelines::RunView;
 use quorate_work_queue::queues::Name;

@@ -4,7 +4,7 @@ use super::start::{Film, LABEL};
 use crate::item::payload::Payload;
 use crate::item::{ENCODE, EXIT_UNREADABLE, Piece, SPLIT};
 use quorate_core::error::Error;
-use quorate_core::legacy;
+use quorate_core::fixed_words;
 use quorate_work_queue::jobs::{Attempt, AttemptOutcome, JobFilter, JobView, State};
 
 /// Maximum length of a reason, in characters.
@@ -91,7 +91,7 @@ pub fn seconds(attempt: &Attempt) -> Option<f64> {
 pub(crate) fn refusal(view: &JobView) -> Option<&str> {
     let Some(last) = view.attempts.last() else {
         // The leader has shortened the history, so only the error shows the exit code.
-        return legacy::refusal_in(&view.last_error);
+        return fixed_words::refusal_in(&view.last_error);
     };
     let said = last.log_tail.trim().lines().last().unwrap_or(&last.error);
     (last.exit_code == Some(EXIT_UNREADABLE.into())).then_some(said)
@@ -134,7 +134,7 @@ mod tests {
     fn a_job_without_its_attempts_keeps_its_refusal_and_its_reason() {
         let refused = shortened(&format!(
             "{}: no video stream",
-            legacy::NO_ATTEMPT_CAN_SUCCEED
+            fixed_words::NO_ATTEMPT_CAN_SUCCEED
         ));
         assert_eq!(refusal(&refused), Some("no video stream"));
         let failed = shortened("disk full");

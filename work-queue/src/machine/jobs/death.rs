@@ -3,7 +3,7 @@
 
 use crate::machine::state::rows::Job;
 use crate::machine::types::{AttemptOutcome, DependencyId, Origin, State};
-use quorate_core::legacy::is_not_delivered;
+use quorate_core::fixed_words::is_not_delivered;
 use quorate_core::text::count;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

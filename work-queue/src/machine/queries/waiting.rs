@@ -9,7 +9,7 @@ use crate::machine::types::{
     AttemptOutcome, BatchState, DependencyId, JobId, Resources, Rule, State, Waiting, WorkerState,
 };
 use crate::machine::workers::isolation::Load;
-use quorate_core::legacy::{IS_QUARANTINED, NO_PROVIDER};
+use quorate_core::fixed_words::{IS_QUARANTINED, NO_PROVIDER};
 use quorate_core::pressure::Shortage;
 use quorate_core::text::count;
 use quorate_core::types::LogTime;

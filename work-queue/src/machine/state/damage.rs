@@ -6,7 +6,7 @@ use crate::machine::types::{
     Answer, Command, Failure, JobView, Lease, LeaseId, Reply, Settle, Settlement,
 };
 use quorate_core::error::{Code, Error};
-use quorate_core::legacy::{NOT_DELIVERED, is_not_delivered};
+use quorate_core::fixed_words::{NOT_DELIVERED, is_not_delivered};
 use quorate_core::value::{Lack, Ranges, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

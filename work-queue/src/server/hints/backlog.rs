@@ -1,7 +1,7 @@
 //! The rules for a queue whose ready jobs do not run, or run too slowly.
 
 use crate::machine::{Flow, QueueView, Rule, Waiting};
-use quorate_core::legacy::{self, Lack};
+use quorate_core::fixed_words::{self, Lack};
 use quorate_core::runtime::dashboard::{Number as _, sentence};
 use quorate_core::runtime::monitor::{Hint, MINUTE_MS, MINUTES, Series, last};
 use quorate_core::types::LogTime;
@@ -31,9 +31,9 @@ impl Unserved {
             // If jobs are leased, there are workers, and they are only busy.
             Rule::NoWorker => queue.counts.leased == 0,
             // This rule is also reported for a worker that is only on probation or suspect, in which case jobs still run.
-            Rule::Quarantine => legacy::is_quarantined(&it.detail),
+            Rule::Quarantine => fixed_words::is_quarantined(&it.detail),
             // This rule is also reported if a worker provides the resources, but other jobs use them.
-            Rule::Resources => legacy::lack_in(&it.detail) == Some(Lack::Resources),
+            Rule::Resources => fixed_words::lack_in(&it.detail) == Some(Lack::Resources),
             _ => false,
         });
         let mut reason = reasons.min_by_key(|it| it.since)?.clone();

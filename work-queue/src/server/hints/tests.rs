@@ -4,7 +4,7 @@ use super::*;
 use crate::machine::{
     Counts, JobId, LeaseId, Rule, Settings, Waiting, WorkerJob, WorkerQueue, WorkerState,
 };
-use quorate_core::legacy::NO_PROVIDER;
+use quorate_core::fixed_words::NO_PROVIDER;
 use quorate_core::runtime::monitor::SERIES_MAX;
 use quorate_core::runtime::monitor::recording::{self, Row};
 use quorate_core::types::LogTime;

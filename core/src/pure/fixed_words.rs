@@ -1,11 +1,8 @@
-//! The only module that reads the texts of Quorate's own messages. New code matches a [`Reason`] and renders [`Hint`]s instead.
+//! The only module that reads the texts of Quorate's own messages. Other code matches a [`Reason`](crate::error::Reason).
 //!
-//! A text is all that there is in two cases. Servers before 0.1.3 send no reasons and hints. And some released formats have no
-//! room for them: the stored failures of jobs, the reasons why work waits, the state of a member, the report of a shard,
-//! `runtime::Failure` and `BlobError`. The code that writes such a text uses the constants below. Never change them, because
-//! other versions read the same words.
-//!
-//! [`Hint`]: crate::error::Hint
+//! Two formats have only a text, and cannot gain a field without a new machine level: the stored failures of jobs, and the reasons
+//! why work waits, which nodes send to each other. The code that writes such a text uses the constants below. Never change them,
+//! because other versions read the same words.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 /// Begins the stored error of an attempt whose job has never reached its worker.
