@@ -11,10 +11,11 @@
 //! server that checks the token.
 
 use super::{Stale, admit};
+use quorate_core::draft;
 use quorate_core::types::FencingToken;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// An error of a [`SharedFile`].
@@ -74,7 +75,7 @@ impl SharedFile {
     pub fn write(&self, token: FencingToken, content: &[u8]) -> Result<(), FileError> {
         let _locked = self.lock()?;
         self.raise(token)?;
-        self.replace(&self.path, content)
+        replace(&self.path, content)
     }
 
     /// Returns the content for processes that do not lead, or `None` if the file does not exist. A leader uses
@@ -115,7 +116,7 @@ impl SharedFile {
     fn raise(&self, token: FencingToken) -> Result<(), FileError> {
         let highest = self.highest()?;
         if admit(highest, token)? > highest {
-            self.replace(
+            replace(
                 &with_suffix(&self.path, ".token"),
                 format!("{token}\n").as_bytes(),
             )?;
@@ -141,23 +142,11 @@ impl SharedFile {
             }
         }
     }
+}
 
-    /// Replaces or creates a file with synced content.
-    fn replace(&self, path: &Path, content: &[u8]) -> Result<(), FileError> {
-        // A fixed temporary name is enough, because only the holder of the lock writes. A file that a crash has left behind is
-        // overwritten.
-        let fresh = with_suffix(path, ".new");
-        let mut file = File::create(&fresh).map_err(failed("create", &fresh))?;
-        file.write_all(content)
-            .and_then(|()| file.sync_all())
-            .map_err(failed("write", &fresh))?;
-        fs::rename(&fresh, path).map_err(failed("rename to", path))?;
-        let directory = match path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        quorate_core::system::sync_dir(directory).map_err(failed("sync", directory))
-    }
+/// Replaces or creates a file with synced content. Only the holder of the lock may call this.
+fn replace(path: &Path, content: &[u8]) -> Result<(), FileError> {
+    draft::replace(path, content, draft::ORDINARY).map_err(failed("write", path))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

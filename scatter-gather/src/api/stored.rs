@@ -5,15 +5,16 @@
 
 use crate::definition::{FanoutSpec, without_position};
 use crate::root::{Fanout, Origin, Root};
+use quorate_core::draft::{self, Draft};
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::runtime::extract;
 use quorate_core::types::Name;
 use quorate_core::{files, lock, system};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -101,7 +102,6 @@ impl StoredFanouts {
         change_root: impl FnOnce() -> Result<T, Error>,
     ) -> Result<T, Error> {
         let path = Self::path_in(&self.dir);
-        let next_path = self.dir.join(NEXT_FILE);
         let failed = |error: io::Error, consequence: &str| {
             Error::internal(format!(
                 "cannot write {}: {error}; {consequence}, so repair the data directory and repeat the request",
@@ -110,19 +110,15 @@ impl StoredFanouts {
         };
 
         let text = encode(&next)?;
-        let changed = create_private(&self.dir, &next_path, &text)
-            .map_err(|error| failed(error, "nothing has changed").outcome(Kind::Retryable))
-            .and_then(|()| change_root());
-        if changed.is_err() {
-            let _ = fs::remove_file(&next_path);
-            return changed;
-        }
+        let draft = write_draft(&self.dir, &text)
+            .map_err(|error| failed(error, "nothing has changed").outcome(Kind::Retryable))?;
+        let changed = change_root()?;
 
         let not_durable = |error| failed(error, "a restart may undo this change");
-        fs::rename(&next_path, &path).map_err(not_durable)?;
+        draft.rename(&path).map_err(not_durable)?;
         *definitions = next;
         system::sync_dir(&self.dir).map_err(not_durable)?;
-        changed
+        Ok(changed)
     }
 }
 
@@ -165,20 +161,11 @@ fn encode(definitions: &Definitions) -> Result<String, Error> {
 }
 
 /// Writes and syncs a file in `dir` that only this user can read, because the headers in a definition can contain credentials.
-fn create_private(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
+fn write_draft(dir: &Path, text: &str) -> io::Result<Draft> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     // The directory may be new.
     system::sync_dir(&dir.join(".."))?;
-
-    // A crash may have left the file behind. If it cannot be removed, the next step fails.
-    let _ = fs::remove_file(path);
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
-    file.write_all(text.as_bytes())?;
-    system::sync_all(&file)
+    Draft::synced(&dir.join(NEXT_FILE), text.as_bytes(), draft::PRIVATE)
 }
 
 #[cfg(test)]
@@ -187,6 +174,7 @@ mod tests {
     use crate::pool::AdmissionCaps;
     use crate::server::fanouts_file::parse;
     use serde_json::json;
+    use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
     fn name(text: &str) -> Name {

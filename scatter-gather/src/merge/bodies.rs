@@ -8,9 +8,9 @@ use super::response::Node;
 use super::{Merged, json, table};
 use crate::Warning;
 use bytes::Bytes;
+use quorate_core::encoding::without_mark;
 use quorate_core::text::media_type;
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const JSON_LINES: &str = "application/x-ndjson";
 const DIFFERENT_LINES: &str = r#"the bodies start with different lines, which all stay: let the leaves send the same columns, or add "header":false to concat if they send no header"#;
 const REPEATED_LINE: &str = r#"all bodies start with the same line, which the result repeats: add "header":true to concat to keep it once, or "header":false to confirm it"#;
@@ -347,8 +347,4 @@ fn first_line(text: &[u8]) -> &[u8] {
 
 fn ends_line(text: &[u8]) -> bool {
     text.ends_with(b"\n")
-}
-
-fn without_mark(text: &[u8]) -> &[u8] {
-    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }

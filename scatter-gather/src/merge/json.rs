@@ -7,6 +7,7 @@ use super::pointer::index;
 use super::response::{Node, Response};
 use super::{Pointer, RejectedAnswer};
 use crate::gather::Reason;
+use quorate_core::encoding::without_mark;
 use quorate_core::text::media_type;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -19,13 +20,11 @@ pub(super) const LEVELS_MAX: usize = 32;
 
 /// Returns the text of a JSON document without a byte order mark, which parsers may ignore (RFC 8259, section 8.1).
 pub(crate) fn text(body: &[u8]) -> Result<&str, RejectedAnswer> {
-    let text = std::str::from_utf8(body).map_err(|error| {
-        RejectedAnswer::malformed(format!(
-            "the answer is not UTF-8 at byte {}",
-            error.valid_up_to()
-        ))
-    })?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+    let text = without_mark(body);
+    std::str::from_utf8(text).map_err(|error| {
+        let position = body.len() - text.len() + error.valid_up_to();
+        RejectedAnswer::malformed(format!("the answer is not UTF-8 at byte {position}"))
+    })
 }
 
 /// Returns the whole answer. Rejects one that is not JSON.

@@ -11,7 +11,6 @@
 
 use crate::api::stored::FANOUTS_FILE_BYTES_MAX;
 use crate::definition::{FANOUTS_MAX, FanoutSpec, without_position};
-use quorate_core::encoding::BYTE_ORDER_MARK;
 use quorate_core::files;
 use quorate_core::runtime::extract;
 use quorate_core::types::Name;
@@ -43,7 +42,6 @@ pub(super) fn load(path: &Path) -> Result<Loaded, String> {
 /// # Errors
 /// A definition is invalid. The error message names it.
 pub fn parse(text: &str, toml: bool) -> Result<BTreeMap<Name, FanoutSpec>, String> {
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let document: BTreeMap<String, FanoutSpec> = if toml {
         toml::from_str(text).map_err(|error| error.to_string())?
     } else {
@@ -91,7 +89,6 @@ mod tests {
         };
         let good = file(1).to_string();
         assert_eq!(parse(&good, false).unwrap().len(), 1);
-        assert_eq!(parse(&format!("\u{feff}{good}"), false).unwrap().len(), 1);
         let problem = parse(&file(0).to_string(), false).unwrap_err();
         assert!(problem.starts_with("search.timeout_ms"), "{problem}");
     }
@@ -99,8 +96,11 @@ mod tests {
     #[test]
     fn a_file_can_be_utf_16() {
         let file = tempfile::NamedTempFile::with_suffix(".TOML").unwrap();
-        let text = "\u{feff}[a]\r\nmerge = 'first'\r\nshards = [{id = '0', replicas = ['http://127.0.0.1:1']}]\r\n";
-        let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        let text = "[a]\r\nmerge = 'first'\r\nshards = [{id = '0', replicas = ['http://127.0.0.1:1']}]\r\n";
+        let bytes = format!("\u{feff}{text}")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect::<Vec<_>>();
         std::fs::write(file.path(), bytes).unwrap();
         assert_eq!(
             load(file.path()).unwrap().fanouts,
