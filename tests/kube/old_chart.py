@@ -1,24 +1,10 @@
-"""The scenario of `helm upgrade` from the chart and the programs of version 0.1.1."""
+"""The scenario of `helm upgrade` from the chart and the programs of the release."""
 
 import json
-import tempfile
 
 from chart import Release
-from overlays import load_released_image
-from support import CHART, VERSION, own_namespace, pack, run
-
-OLD = "0.1.1"
-
-
-def load_images(previous):
-    """Both images of that version have the whole command line."""
-    with tempfile.TemporaryDirectory() as directory:
-        program = f"{directory}/quorate"
-        run("strip", "-o", program, previous / "bin/quorate")
-        load_released_image(program, OLD)
-        variables = ["QUORATE_DATA_DIR=/var/lib/quorate", "QUORATE_LOG_FORMAT=json"]
-        config = {"Entrypoint": ["/quorate"], "User": "65532:65532", "Env": variables}
-        pack(f"quorate/quorate:{OLD}", config, f"{program}=/quorate")
+from released import OLD, load_images
+from support import CHART, VERSION, own_namespace
 
 
 def change(release, version, verb, *arguments):

@@ -1,19 +1,13 @@
-"""The scenario of the kustomize overlays: from the files and the server of version 0.1.0 to those of today."""
+"""The scenario of the kustomize overlays: from the files and the server of the release to those of today."""
 
 import json
 import re
 import tempfile
 
-from support import ROOT, VERSION, Namespace, Queue, Sidecar, pack, run, until
+from released import load_images
+from support import ROOT, VERSION, Namespace, Queue, Sidecar, run, until
 
 OVERLAYS = ROOT / "deploy/kubernetes/overlays"
-
-
-def load_released_image(program, version):
-    """Packs a released server with the settings of its image."""
-    variables = ["QUORATE_DATA_DIR=/var/lib/quorate", "QUORATE_OPS_LISTEN=0.0.0.0:7172", "QUORATE_LOG_FORMAT=json"]
-    config = {"Entrypoint": ["/quorate-work-queue"], "User": "65532:65532", "Env": variables}
-    pack(f"quorate/work-queue:{version}", config, f"{program}=/quorate-work-queue")
 
 
 def create_secrets(directory):
@@ -26,20 +20,20 @@ def create_secrets(directory):
     run("bash", "-euc", f'cd "$0"\n{quorate}\n{commands}', directory)
 
 
-def upgrade(released):
-    load_released_image(released / "bin/quorate-work-queue", "0.1.0")
+def upgrade(previous):
+    load_images(previous)
     with tempfile.TemporaryDirectory() as directory:
         create_secrets(directory)
     space = Namespace("quorate")
     queue, statefulset = Queue(space), "statefulset/quorate-work-queue"
-    space.kubectl("apply", "-k", released / "source/deploy/kubernetes/overlays/work-queue")
+    space.kubectl("apply", "-k", previous / "source/deploy/kubernetes/overlays/work-queue")
     space.rolled_out(statefulset)
     sidecar = Sidecar(queue)
     load = sidecar.load()
     space.kubectl("apply", "-k", OVERLAYS / "work-queue")
     space.rolled_out(statefulset)
     assert {node["version"] for node in queue.has_voters(1, 2, 3)["nodes"]} == {VERSION}
-    assert json.loads(queue.command("cluster", "upgrade", "-o", "json").stdout)["level"] >= 2
+    assert json.loads(queue.command("cluster", "upgrade", "-o", "json").stdout)["level"] >= 4
 
     # Removing another overlay leaves this one alone.
     space.kubectl("apply", "-k", OVERLAYS / "leader-election")

@@ -8,9 +8,10 @@ import unittest
 from pathlib import Path
 
 from rendering import WORKER, containers, objects, pods, render
-from support import CHART, ROOT, VERSION
+from support import CHART, HERE, VERSION
 
-RELEASED_VALUES = ROOT / "tests/compat/released/programs/chart/values.yaml"
+# The defaults of an earlier chart. `helm upgrade --reuse-values` passes them on from each version to the next.
+REUSED_VALUES = HERE / "reused_values.yaml"
 # These values give each kind of pod and of container.
 ALL = {
     "workQueue": {"restore": {"from": "s3://a/"}},
@@ -79,18 +80,14 @@ class ClustersTest(unittest.TestCase):
     def test_no_host_name_ends_with_a_number(self):
         self.assertEqual(set(re.findall(r"\.1234(.{4})", json.dumps(objects(ALL, "--namespace=1234")))), {".svc"})
 
-    def test_only_a_program_that_is_known_to_be_new_listens_on_both_families(self):
+    def test_each_program_listens_on_both_families_unless_a_value_selects_ipv4(self):
         for setting, expected in [
             ("image.tag=", {"[::]"}),
-            ("image.tag=v0.1.2-own", {"[::]"}),
-            ("image.tag=0.1.1", {"0.0.0.0"}),
-            ("image.tag=latest", {"0.0.0.0"}),
-            ("image.tag=latest,listenAddress=::", {"[::]"}),
+            ("image.tag=latest,workerDefaults.hasQuorate=true", {"[::]"}),
+            ("listenAddress=::", {"[::]"}),
             ("listenAddress=0.0.0.0", {"0.0.0.0"}),
-            ("workerDefaults.hasQuorate=true", {"[::]", "0.0.0.0"}),
-            ("workQueue.image=quorate/work-queue:0.1.1", {"[::]", "0.0.0.0"}),
         ]:
-            text = render(ALL | {"pipelines": {}}, "--set", setting).stdout
+            text = render(ALL, "--set", setting).stdout
             self.assertEqual(set(re.findall(r'LISTEN: "(.*):\d+"', text)), expected, setting)
 
     def test_each_image_has_a_repository_and_a_digest(self):
@@ -183,7 +180,7 @@ class ClustersTest(unittest.TestCase):
         file = chart / "Chart.yaml"
         file.write_text(file.read_text().replace('images: ""', "images: ghcr.io/acme"))
         # `helm upgrade --reuse-values` keeps these defaults.
-        shutil.copy(RELEASED_VALUES, chart)
+        shutil.copy(REUSED_VALUES, chart / "values.yaml")
         for settings, queue, tool in [
             ("image.registry=", "ghcr.io/acme/work-queue", "ghcr.io/acme/quorate"),
             ("image.registry=ghcr.io/acme", "ghcr.io/acme/work-queue", "ghcr.io/acme/quorate"),
@@ -200,7 +197,7 @@ class ClustersTest(unittest.TestCase):
     def test_the_defaults_of_a_release_give_the_same_objects(self):
         # This is the effect of `helm upgrade --reuse-values`.
         chart = self.copy_of_the_chart()
-        shutil.copy(RELEASED_VALUES, chart)
+        shutil.copy(REUSED_VALUES, chart / "values.yaml")
         partial = {"tls": CERT_MANAGER | {"caBundle": {"name": "a"}}, "networkPolicy": {"workers": {"enabled": True}}}
         for values in {}, ALL, ALL | {"tls": CERT_MANAGER}, ALL | partial:
             self.assertEqual(objects(values, chart=chart), objects(values))

@@ -186,7 +186,6 @@ class PipelinesTest(unittest.TestCase):
             (films(scripts={"../a": "x"}), "below the directory"),
             (films(scripts={"a": "x" * 2**20}), "into the image"),
             (films() | {"blobs": {}}, "set blobs.url"),
-            (films() | {"image": {"tag": "0.1.1"}}, "change image.tag"),
             (films() | {"workQueue": {"enabled": False}}, "workQueue.enabled"),
             (films() | {"pipelines": {it: {"file": file({}, name="c")} for it in "ab"}}, "both have the name"),
         ]:

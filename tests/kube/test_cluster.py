@@ -24,10 +24,10 @@ SHORT = ["install", "rolling_update", "lost_volume"]
 SEPARATE = {
     "stage_pods": (stage_pods.check, "quorate"),
     "films": (films.encode, "quorate"),
-    "from_0_1_1": (old_chart.upgrade, "previous"),
+    "from_release": (old_chart.upgrade, "previous"),
     "strict_namespace": (strict.operate, "quorate"),
 }
-NEEDS = {"overlays": "released", "backup_and_restore": "moto"} | {name: it[1] for name, it in SEPARATE.items()}
+NEEDS = {"overlays": "previous", "backup_and_restore": "moto"} | {name: it[1] for name, it in SEPARATE.items()}
 # The last one leaves no cluster.
 ALL = [
     *SEPARATE,
@@ -46,7 +46,7 @@ def run_scenarios(options):
                 scenario, option = SEPARATE[name]
                 scenario(getattr(options, option).resolve())
             elif name == "overlays":
-                overlays.upgrade(options.released.resolve())
+                overlays.upgrade(options.previous.resolve())
             elif name == "leases":
                 leases.elect()
             elif name == "postgres":
@@ -65,8 +65,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--short", action="store_true", help="only " + ", ".join(SHORT))
     parser.add_argument("--only", nargs="+", choices=ALL, metavar="SCENARIO")
-    parser.add_argument("--released", type=Path, help="the result of build-commit.sh --server for version 0.1.0")
-    parser.add_argument("--previous", type=Path, help="the static result of build-commit.sh for version 0.1.1")
+    parser.add_argument("--previous", type=Path, help="the static result of build-commit.sh for version 0.1.3")
     parser.add_argument("--quorate", type=Path, help="the command line of this version")
     parser.add_argument("--moto", type=Path, help="the program moto_server")
     parser.add_argument("--keep", action="store_true", help="leave the cluster running")

@@ -40,8 +40,7 @@ hooks:
   podLabels: {}
   podAnnotations: {}
 
-# "::" for IPv6 and IPv4, or 0.0.0.0. The default is "::", except where the program may be older than 0.1.2: with hasQuorate,
-# and with a tag that is an older version or no version.
+# "::" for IPv6 and IPv4, which is the default, or 0.0.0.0.
 listenAddress: ""
 
 tls:

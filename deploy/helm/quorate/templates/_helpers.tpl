@@ -249,3 +249,8 @@ subjects:
 {{ toYaml . }}
 {{- end }}
 {{- end }}
+
+{{/* The host on which the programs listen. On [::], a program also accepts IPv4, and works on a host without IPv6. */}}
+{{- define "quorate.listenHost" -}}
+{{ .Values.listenAddress | default "::" | contains ":" | ternary "[::]" "0.0.0.0" }}
+{{- end }}

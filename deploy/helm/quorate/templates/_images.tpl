@@ -42,17 +42,3 @@ imagePullPolicy: {{ $values.image.pullPolicy }}
 {{- define "quorate.serve" -}}
 args: [serve{{ if include "quorate.hasAllPatterns" . }}, {{ index . 2 }}{{ end }}]
 {{- end }}
-
-{{/* The version in the tag of an image, or nothing. Takes (list $ IMAGE). */}}
-{{- define "quorate.version" -}}
-{{ (include "quorate.imageParts" . | fromJson).tag | regexFind "^v?(0|[1-9][0-9]{0,3})(\\.(0|[1-9][0-9]{0,3})){2}\\b" }}
-{{- end }}
-
-{{/*
-The host on which a program listens. Before 0.1.2, a program fails on [::] if its host has no IPv6. Takes (list $ IMAGE), with an
-empty IMAGE if the program is in an image of the user.
-*/}}
-{{- define "quorate.listenHost" -}}
-{{- $isNew := and (not (empty (index . 1))) (include "quorate.version" . | default "0.0.0" | semverCompare ">=0.1.2") }}
-{{- (index . 0).Values.listenAddress | default (ternary "::" "0.0.0.0" $isNew) | contains ":" | ternary "[::]" "0.0.0.0" }}
-{{- end }}

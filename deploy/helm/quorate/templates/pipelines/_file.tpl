@@ -51,9 +51,6 @@
 {{- if not (include "quorate.blobs" $) }}
 {{- fail (printf "the stages of pipelines.%s exchange their files through a blob store; set blobs.url, such as s3://BUCKET/work, or blobs.existingClaim" $key) }}
 {{- end }}
-{{- if include "quorate.version" (list $ (include "quorate.toolImage" $)) | default "0.1.2" | semverCompare "<0.1.2" }}
-{{- fail "pipelines need the images of 0.1.2 or later; change image.tag" }}
-{{- end }}
 {{- $scripts := dict }}
 {{- range $path, $text := $values.scripts }}
 {{- if kindIs "map" $text }}

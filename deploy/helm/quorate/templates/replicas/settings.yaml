@@ -15,7 +15,7 @@ QUORATE_STATEFUL_SET: "{{ $it.name }}"
 QUORATE_CHANGE_MEMBERS_AUTOMATICALLY: "{{ $values.changeMembersAutomatically }}"
 QUORATE_RAFT_TIMEOUT_MS: "{{ int64 $values.raftTimeoutMs }}"
 {{- end }}
-{{- $host := include "quorate.listenHost" (list $root $values.image) }}
+{{- $host := include "quorate.listenHost" $root }}
 QUORATE_LISTEN: "{{ $host }}:{{ $it.api }}"
 QUORATE_OPS_LISTEN: "{{ $host }}:{{ $it.ops }}"
 QUORATE_PEER_LISTEN: "{{ $host }}:{{ $it.peer }}"

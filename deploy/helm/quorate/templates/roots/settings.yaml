@@ -1,5 +1,5 @@
 {{- define "quorate.rootSettings" -}}
-{{- $host := include "quorate.listenHost" (list . .Values.scatterGather.image) -}}
+{{- $host := include "quorate.listenHost" . -}}
 QUORATE_LISTEN: "{{ $host }}:7073"
 QUORATE_OPS_LISTEN: "{{ $host }}:7173"
 QUORATE_TOKEN_FILE: "/run/quorate/api/token"

@@ -1,9 +1,9 @@
 {{- define "quorate.workerSettings" -}}
-{{- $root := index . 0 }}{{ $image := ternary "" (include "quorate.toolImage" $root) (index . 1).hasQuorate -}}
+{{- $root := index . 0 -}}
 QUORATE_SERVERS: "https://{{ $root.Release.Name }}-work-queue:7072"
 QUORATE_SERVERS_CA: "/run/quorate/client/ca.crt"
 QUORATE_SERVERS_TOKEN_FILE: "/run/quorate/client/token"
-QUORATE_OPS_LISTEN: "{{ include "quorate.listenHost" (list $root $image) }}:7172"
+QUORATE_OPS_LISTEN: "{{ include "quorate.listenHost" $root }}:7172"
 QUORATE_LOG_FORMAT: "json"
 QUORATE_SHUTDOWN_GRACE_MS: "{{ mul (sub (index . 1).terminationGracePeriodSeconds 10) 1000 }}"
 {{- with include "quorate.blobs" $root }}
