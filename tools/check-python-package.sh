@@ -7,10 +7,6 @@ shift 2
 cd "$(dirname "$0")/../clients/python"
 
 ../../tools/find-venv.sh "$venv" tests/requirements.txt
-# A cached environment can have the package under its name of 0.1.1, with the same files and entry points.
-if compgen -G "$venv/lib/*/site-packages/quorate-*.dist-info" > /dev/null; then
-    "$venv/bin/pip" uninstall --quiet --yes quorate
-fi
 "$venv/bin/pip" install --quiet --disable-pip-version-check --no-index --no-build-isolation .
 
 # Without a cache, each of the many processes would compile Django or Celery again.

@@ -134,7 +134,7 @@ class ControlTest(RemoteTest):
         self.connect(f":{tokens['celery']}@{server}")
         worker, advice = self.worker("a@h", "-P solo -E"), "the roles worker and producer for celery"
         self.assertEqual(self.send("add", 1, 2).get(TIMEOUT, interval=0.02), 3)
-        self.assertRaisesRegex(NotImplementedError, advice, self.app.control.ping)
+        self.assertRaisesRegex(quorate.Rejected, advice, self.app.control.ping)
         self.assertRaisesRegex(quorate.Rejected, advice, self.app.control.revoke, "id")
         self.assertEqual(self.stop(worker).count(advice), 1)
 

@@ -1,37 +1,20 @@
-"""Large messages of Celery, and the form of the others, which a worker of 0.1.1 reads."""
+"""The three forms of the messages of Celery."""
 
 import os
 import queue
-import subprocess
 import threading
 import uuid
-import zipfile
 from typing import Any
-from unittest import skipIf
 
-from kombu import VERSION, Connection
-from stores import ROOT, StoreTest
+from kombu import Connection
+from stores import StoreTest
 from support import QUORATE, TIMEOUT, api, until
 
 import quorate
 import quorate.celery
 
-RELEASE_0_1_1 = "97b0eadf"
 # A parser of JSON would not restore these spaces, digits and escapes.
 TEXT = '{"a" :1.50,\n"\\u00e9é": "\\"\\"\\""}'
-OLD_CLIENT = """
-import sys, kombu, quorate.celery
-assert "/old/" in quorate.__file__
-with kombu.Connection(sys.argv[1]) as connection:
-    simple = connection.SimpleQueue("big")
-    print(len(simple.get_nowait().payload), len(simple.get_nowait().payload))
-    size = int(sys.argv[2])
-    simple.put("x" * size, serializer="json")
-    try:
-        simple.put("x" * (size + 1), serializer="json")
-    except quorate.Rejected as error:
-        print(error.code)
-"""
 
 
 class MessagesTest(StoreTest):
@@ -78,14 +61,14 @@ class MessagesTest(StoreTest):
         until(lambda: api(server, "POST", "/v1/blob-store/gc", {}) and len(self.files()) < 2)
         self.assertEqual(set(simple.get_nowait().payload), {"y"})
 
-    def test_at_level_1_the_retries_of_each_form_add_one_job(self) -> None:
-        server, retries = self.at_level_1(), list[str]()
+    def test_the_retries_of_each_form_add_one_job(self) -> None:
+        server, retries = self.with_store(), list[str]()
 
         def deliver(path: str, body: bytes) -> bool:
             """Loses the confirmations until kombu tries again."""
             return not (path.endswith("/jobs") and b'"jobs":' in body) or bool(retries)
 
-        simple, bodies = self.simple(self.proxy(server, deliver), timeout=1), ['"' * 60_000, "x" * 70_000]
+        simple, bodies = self.simple(self.proxy(server, deliver), timeout=1), ["x", '"' * 200_000, "x" * 600_000]
         for body in bodies:
             retries.clear()
             simple.put(
@@ -120,21 +103,16 @@ class MessagesTest(StoreTest):
         self.assertEqual(simple.get(timeout=TIMEOUT).payload, "small")
         until(lambda: quorate.Queue("big", server).info().counts["dead"] == 2)
 
-    @skipIf(VERSION < (5, 7), "0.1.1 needs Celery 5.7")
-    def test_a_worker_of_0_1_1_reads_the_largest_message_that_its_producer_can_send(self) -> None:
-        archive = ["git", "archive", "--output", str(self.dir / "old.zip"), f"{RELEASE_0_1_1}:clients/python/src"]
-        if subprocess.run(archive, cwd=ROOT, capture_output=True, check=False).returncode:
-            self.skipTest("the checkout has no history")
-        with zipfile.ZipFile(self.dir / "old.zip") as old:
-            old.extractall(self.dir / "old")
-        for server, limit in (self.with_store(), 512 << 10), (self.at_level_1(), 64 << 10):
-            simple = self.simple(server)
-            simple.put("", serializer="json")
-            [empty] = quorate.Queue("big", server).jobs()
-            size = limit - len(quorate._json.to_json(empty.payload))
-            simple.clear()
+    def test_each_form_is_used_up_to_the_limit_of_a_job(self) -> None:
+        simple = self.simple(server := self.with_store())
+        simple.put("", serializer="json")
+        [empty] = quorate.Queue("big", server).jobs()
+        simple.clear()
+        largest = (512 << 10) - len(quorate._json.to_json(empty.payload))
+        sizes = [largest, largest + 1, 512 << 10]
+        for size in sizes:
             simple.put("x" * size, serializer="json")
-            simple.put(bytes(limit // 2))
-            client = self.python("-c", OLD_CLIENT, f"quorate://{server}", str(size), PYTHONPATH=str(self.dir / "old"))
-            self.assertEqual(client.finish().split(), [str(size), str(limit // 2), "too_large"])
-            self.assertEqual([len(simple.get_nowait().payload) for _ in range(3)], [size, limit // 2, size])
+        jobs = list(quorate.Queue("big", server).jobs(state="ready"))
+        self.assertEqual([len(job.details["inputs"]) for job in jobs][::2], [0, 1])
+        self.assertIn("body", jobs[0].payload)
+        self.assertEqual([len(simple.get_nowait().payload) for _ in sizes], sizes)

@@ -8,10 +8,9 @@ from unittest.mock import patch
 
 from celery_app import create
 from kombu import Connection
-from support import TIMEOUT, Test, api, until
+from support import TIMEOUT, Test
 
-import quorate
-from quorate.celery import _ignored, _unprefixed, queue_name
+from quorate.celery import _ignored, queue_name
 from quorate.celery._options import Settings
 from quorate.celery._url import client_for
 
@@ -90,21 +89,11 @@ class ApplicationsTest(Test):
                 self.assertEqual(connection.default_channel.basic_get("celery", no_ack=True).payload[0], [index])
             self.assertEqual(app.control.purge(), 1)
 
-    @patch.object(_unprefixed, "CHECK_SECONDS", 0.05)
-    def test_tasks_without_the_prefix_cause_a_warning_and_need_an_option(self) -> None:
+    def test_tasks_without_the_prefix_need_an_option(self) -> None:
         server, _ = self.dev()
-        first = self.simple(server)
-        with self.assertNoLogs("quorate", "WARNING"):
-            self.assertRaises(queue.Empty, first.get, timeout=0.2)
-        self.assertNotIn("celery", [it["name"] for it in api(server, "GET", "/v1/queues")["items"]])
-        with self.assertLogs("quorate", "WARNING") as logs:
-            quorate.Queue("celery", server).enqueue(None, delay=3600)
-            until(lambda: "0 ready and 1 delayed" in str(logs.output))
-            self.simple(server, global_keyprefix=None).put("old")
-            for choice in False, None:
-                self.assertRaises(queue.Empty, self.simple(server, consume_unprefixed=choice).get, timeout=0.2)
-        self.assertEqual(len(logs.output), 2)
-        self.assertRegex(logs.output[1], "celery has 1 ready.*consume_unprefixed")
+        self.simple(server, global_keyprefix=None).put("old")
+        for choice in False, None:
+            self.assertRaises(queue.Empty, self.simple(server, consume_unprefixed=choice).get, timeout=0.2)
         both = self.simple(server, global_keyprefix="production:", consume_unprefixed=True)
         both.put("new")
         self.assertEqual({both.get(timeout=TIMEOUT).payload for _ in range(2)}, {"old", "new"})

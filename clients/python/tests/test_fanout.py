@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
-from unittest.mock import patch
 
 from support import QUORATE, TIMEOUT, Test, api, free_addresses, is_ready, until
 from test_docs import blocks
@@ -110,11 +109,6 @@ class FanOutTest(Test):
         self.assertEqual(add.query(shard=["west", "east", "west"]).result, {"value": 42})
         with self.assertRaisesRegex(quorate.Rejected, "north"):
             add.query(shard="north")
-
-    def test_the_answer_of_a_root_that_ignores_the_ids_is_rejected(self) -> None:
-        add = self.define()
-        with patch.object(quorate._fanout._Selection, "headers", return_value=""):
-            self.assertRaisesRegex(quorate.QuorateError, "upgrade it", add.query, shard="west")
 
     def test_the_leaves_receive_the_parameters(self) -> None:
         answer = self.define().query(shard="east", params={"q": "a b&é", "id": [1, 2.5], "open": True})

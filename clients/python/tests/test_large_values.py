@@ -40,16 +40,16 @@ def double(job: quorate.Job[Any]) -> object:
 
 class LargeValuesTest(StoreTest):
     def test_each_way_to_enqueue_moves_only_what_does_not_fit(self) -> None:
-        for server, fits in (self.with_store(), 512 << 10), (self.at_level_1(), 64 << 10):
-            queue, texts = quorate.Queue("big", server), ["x" * (fits - 2), "y" * (fits - 1)]
-            ids = [*map(queue.enqueue, texts), *queue.enqueue_many(texts)]
-            self.assertEqual([len(queue.status(it).details["inputs"]) for it in ids], [0, 1, 0, 1])
-            self.assertTrue([job.payload for job in queue.jobs()] == texts * 2)
-            [batch] = {queue.enqueue_batch(texts, join=queue, join_payload=LARGE, key="k") for _ in range(2)}
-            with queue.worker(lambda job: job.payload):
-                self.assertTrue([queue.wait(it, TIMEOUT) for it in [*ids, batch]] == [*texts, *texts, LARGE])
-            self.assertEqual([len(queue.outputs(it)) for it in ids], [0, 1, 0, 1])
-            self.assertTrue([it.result for it in queue.results(batch)] == texts)
+        fits = 512 << 10
+        queue, texts = quorate.Queue("big", self.with_store()), ["x" * (fits - 2), "y" * (fits - 1)]
+        ids = [*map(queue.enqueue, texts), *queue.enqueue_many(texts)]
+        self.assertEqual([len(queue.status(it).details["inputs"]) for it in ids], [0, 1, 0, 1])
+        self.assertTrue([job.payload for job in queue.jobs()] == texts * 2)
+        [batch] = {queue.enqueue_batch(texts, join=queue, join_payload=LARGE, key="k") for _ in range(2)}
+        with queue.worker(lambda job: job.payload):
+            self.assertTrue([queue.wait(it, TIMEOUT) for it in [*ids, batch]] == [*texts, *texts, LARGE])
+        self.assertEqual([len(queue.outputs(it)) for it in ids], [0, 1, 0, 1])
+        self.assertTrue([it.result for it in queue.results(batch)] == texts)
 
     def test_a_job_keeps_its_own_files(self) -> None:
         queue = quorate.Queue("big", self.with_store())

@@ -2,7 +2,6 @@
 
 import json
 import threading
-import time
 from contextlib import ExitStack
 from unittest.mock import patch
 
@@ -41,20 +40,17 @@ class ManyQueuesTest(Test):
             self.work(self.dev()[0])
             self.check_each_queue()
 
-    def test_each_queue_waits_alone_if_the_server_has_no_common_wait(self):
-        exchange, waits = Connection.exchange, []
+    def test_a_rejected_wait_is_logged_and_stops_no_queue(self):
+        exchange = Connection.exchange
 
-        def to_unknown_route(connection, request, *rest):
-            if request.path.endswith("/wait"):
-                waits.append(request := request._replace(path=f"{request.path}-of-a-later-version"))
-            return exchange(connection, request, *rest)
+        def with_invalid_wait(connection, request, *rest):
+            is_wait = request.path.endswith("/wait")
+            return exchange(connection, request._replace(body=b'{"queues":[]}') if is_wait else request, *rest)
 
-        with patch.object(Connection, "exchange", to_unknown_route):
+        with patch.object(Connection, "exchange", with_invalid_wait), self.assertLogs("quorate", "WARNING") as logs:
             self.work(self.dev()[0])
+            until(lambda: "the wait for jobs" in str(logs.output))
             self.check_each_queue()
-            count = len(waits)
-            time.sleep(1.5)
-        self.assertEqual((count > 0, len(waits)), (True, count))
 
     def test_idle_queues_continue_after_the_server_has_lost_its_state(self):
         server, election, ops = free_addresses(3)

@@ -4,6 +4,7 @@ import logging
 import math
 import os
 import random
+import re
 import socket
 import ssl
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -11,7 +12,7 @@ from functools import lru_cache
 from typing import Any, BinaryIO, NamedTuple
 from urllib.parse import quote, urlencode
 
-from ._errors import Hint, NotFound, OutcomeUnknown, OverQuota, QuorateError, Rejected, Unavailable, reason_of
+from ._errors import Hint, NotFound, OutcomeUnknown, OverQuota, QuorateError, Rejected, Unavailable
 from ._http import Request, Upload, header_lines
 from ._io import BLOCKING, Io
 from ._json import from_json, to_json
@@ -34,6 +35,10 @@ OVERTIME = 0.25
 SEARCH_SECONDS = 5.0
 # The limits of the pause between two rounds over all servers.
 PAUSE_MIN, PAUSE_MAX = 0.05, 1.0
+# The oldest server that works with this package. A cluster has such servers during its rolling upgrade.
+SERVER_VERSION_MIN = (0, 1, 3)
+# The codes with which a server rejects a route, a field or a command that it does not know.
+UNKNOWN_REQUEST_CODES = ("not_found", "invalid_argument", "unimplemented", "level_not_active")
 
 
 class WrongServer(NotFound):
@@ -157,10 +162,12 @@ class Client:
             try:
                 limit = max(min(wait + attempt_timeout, end - sent), PAUSE_MIN)
                 status, text = await servers.exchange(self.io, server, request, limit)
-                return Response(self._decode(server, path, status, text), sent, text)
+                return Response(self._decode(server, status, text), sent, text)
             except QuorateError as failure:
                 error = failure
             is_uncertain |= isinstance(error, OutcomeUnknown)
+            if error.code in UNKNOWN_REQUEST_CODES and not is_uncertain:
+                await self.check_version(server)
             if isinstance(error, (Rejected, OverQuota)):
                 break
             servers.leave(server)
@@ -178,6 +185,21 @@ class Client:
         if isinstance(error, OutcomeUnknown):
             raise Unavailable(str(error), "unavailable")
         raise error
+
+    async def check_version(self, server: int) -> None:
+        """Raises `Rejected` if a server reports a version that is too old. One that is new enough is asked only once."""
+        if server in self.servers.supported:
+            return
+        try:
+            request = Request("GET", "/v1/info", "", None)
+            _, text = await self.servers.exchange(self.io, server, request, RENEWAL_TIMEOUT_MIN)
+            version = str(from_json(text)["version"])
+        except (QuorateError, ValueError, LookupError, TypeError, RecursionError):
+            return
+        if tuple(map(int, re.findall(r"\d+", version))) < SERVER_VERSION_MIN:
+            problem = f"{self.servers.url(server)} runs Quorate {version}, which is too old for this package"
+            raise Rejected(f"{problem}; upgrade the server to 0.2 or later", "unimplemented")
+        self.servers.supported.add(server)
 
     async def get(self, path: str) -> Any:
         return (await self.call("GET", path)).body
@@ -210,7 +232,7 @@ class Client:
                 return
             query = query | {"page_token": page["next_page_token"]}
 
-    def _decode(self, server: int, path: str, status: int, text: bytes) -> Any:
+    def _decode(self, server: int, status: int, text: bytes) -> Any:
         try:
             document = {} if status == 204 else from_json(text)
             if 200 <= status < 300:
@@ -221,7 +243,7 @@ class Client:
             raise OutcomeUnknown(
                 f"{url} returned status {status} and {text[:200]!r}; check that it is a server of Quorate"
             ) from cause
-        if reason_of(error, f"/v1/{path}".partition("?")[0]) == "no_such_route":
+        if error.reason == "no_such_route":
             advice = f"check the address {self.servers.url(server)}, because the patterns have different ports"
             wrong_server = WrongServer(f"{error}; {advice}", error.code)
             wrong_server.reason = "no_such_route"

@@ -63,20 +63,6 @@ class LeadershipLost(QuorateError):
     """This process must no longer act as leader."""
 
 
-def reason_of(error: QuorateError, route: str = "") -> str | None:
-    """Returns the cause of an error. This is the only function that reads messages, because servers before 0.1.3 send no reason.
-
-    `route` is the path of the request. The result `no_temporary_queues` is no reason of the API: only such servers lack them.
-    """
-    if error.reason:
-        return error.reason
-    if route and error.code == "not_found" and route in str(error):
-        return "no_such_route"
-    if "temporary_ms" in str(error):
-        return "no_temporary_queues"
-    return None
-
-
 class Cancelled(BaseException):
     """The handler must stop. Like `KeyboardInterrupt`, this is not caught by `except Exception`."""
 

@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Literal
 from urllib.parse import quote, urlencode
 
 from ._client import PAUSE_MAX, PAUSE_MIN, TIMEOUT_MAX, Client, cutoff_for, log, segment
-from ._errors import OutcomeUnknown, QuorateError, Unavailable
+from ._errors import OutcomeUnknown, Unavailable
 from ._http import Request, header_lines
 from ._io import BLOCKING, ON_LOOP, Io, run
 from ._json import from_json, to_json, unpack
@@ -105,8 +105,9 @@ class BaseFanOut:
             raise ValueError(f"the deadline is out of range; use more than 0 and at most {TIMEOUT_MAX:g} seconds")
         data = b"" if body is None else body if isinstance(body, bytes) else to_json(body)
         lines = selection.headers() + _headers(body, headers)
-        report = await self._send(_query_string(params), lines, data, now() + limit)
-        selection.check(report)
+        report = await self._send(
+            _query_string(params), lines, data, now() + limit, names_shards=selection.shard is not None
+        )
         warnings = [AnswerWarning(warning["code"], warning["detail"]) for warning in report.get("warnings", [])]
         self._log(warnings)
         if result_type is Any and "result" in report:
@@ -126,17 +127,20 @@ class BaseFanOut:
                 self._logged_codes.add(warning.code)
                 log.warning("fan-out %s: %s: %r", self.name, warning.code, warning.detail)
 
-    async def _send(self, query_string: str, headers: str, body: bytes, end: float) -> Any:
+    async def _send(self, query_string: str, headers: str, body: bytes, end: float, names_shards: bool) -> Any:
         """Tries one root after the other, until one has called the shards, or may have done so."""
         servers, path = self._client.servers, f"fanouts/{segment(self.name)}/query"
         pause, attempts, is_uncertain = PAUSE_MIN, 0, False
         while True:
             server = servers.current
+            # A root ignores a header that it does not know, so no error would show that it is too old.
+            if names_shards:
+                await self._client.using(self._io).check_version(server)
             deadline = f"Quorate-Deadline-Ms: {max(1, math.ceil((end - now()) * 1000))}\r\n"
             request = Request("POST", f"/v1/{path}{query_string}", headers + deadline, body)
             try:
                 status, text = await servers.exchange(self._io, server, request, cutoff_for(end) - now())
-                return self._report(server, path, status, text)
+                return self._report(server, status, text)
             except (Unavailable, OutcomeUnknown) as failure:
                 error = failure
             lacks_shards = error.code in ("insufficient_shards", "deadline_exceeded")
@@ -158,12 +162,12 @@ class BaseFanOut:
             if now() >= end:
                 raise Unavailable(str(error), error.code or "unavailable")
 
-    def _report(self, server: int, path: str, status: int, text: bytes) -> Any:
+    def _report(self, server: int, status: int, text: bytes) -> Any:
         # A definition can give a partial answer the status 504.
         with suppress(ValueError, TypeError, RecursionError):
             if {"complete", "shards"} <= set(report := from_json(text)):
                 return report
-        self._client._decode(server, path, status, text)
+        self._client._decode(server, status, text)
         url = self._client.servers.url(server)
         raise OutcomeUnknown(f"{url} returned {text[:200]!r}; check that it is a root of scatter/gather")
 
@@ -243,14 +247,6 @@ class _Selection:
             raise TypeError('range is not a pair; write for example ("a", "m"), or ("m", None) for all keys from "m"')
         start, end = self.range
         return f"Quorate-Range: {_escaped(start, 'key')},{_escaped('' if end is None else end, 'key')}\r\n"
-
-    def check(self, report: Any) -> None:
-        """Rejects the answer of a root that does not know the header for shards."""
-        if self.shard is None:
-            return
-        if {entry["shard"] for entry in report["shards"]} != set(_listed(self.shard, "shard")):
-            problem = "the root has ignored `shard` and sent the query to all shards; upgrade it to 0.1.3 or later"
-            raise QuorateError(problem, "unimplemented")
 
 
 def _listed(values: str | Sequence[str], noun: str) -> Sequence[str]:

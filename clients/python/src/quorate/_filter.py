@@ -30,7 +30,7 @@ class JobFilter(TypedDict, total=False):
 
 
 def members(filters: JobFilter) -> dict[str, str]:
-    """Returns the filters as the API takes them. Unset ones are left out, because older servers reject their names."""
+    """Returns the filters as the API takes them. Unset ones are left out."""
     given = {}
     for name, value in filters.items():
         if name not in JobFilter.__optional_keys__:

@@ -19,7 +19,7 @@ from ._hooks import Hook
 from ._io import BLOCKING, ON_LOOP
 from ._job import AsyncJob, BaseJob, Job
 from ._json import pack, to_json, unpack
-from ._large import ALWAYS_FITS, fit_result, return_delay
+from ._large import INLINE_BYTES_MAX, fit_result, return_delay
 from ._typed import Mismatch
 
 # The start of the error of an attempt whose handler was not called.
@@ -141,7 +141,7 @@ async def _completion(job: BaseJob[Any], result: object) -> Outcome:
 
     try:
         outcome = outcome_with(result)
-        if len(outcome.body) > ALWAYS_FITS and (fitted := await fit_result(job, result)) is not result:
+        if len(outcome.body) > INLINE_BYTES_MAX and (fitted := await fit_result(job, result)) is not result:
             return outcome_with(fitted)
         return outcome
     except Exception as error:

@@ -235,7 +235,7 @@ class Holder:
                 self.has_requested.set()
             # Each request to a temporary queue is a write.
             is_watched = self._options.temporary or self._session.lasting_queues > LONG_POLLS_MAX
-            if not has_jobs and is_watched and self._session.watch.is_available:
+            if not has_jobs and is_watched:
                 return True
         return False
 

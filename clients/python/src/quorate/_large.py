@@ -6,7 +6,6 @@ As in the Rust library, the job then has an empty value, and a file of JSON as i
 
 from collections.abc import Mapping
 from typing import Any
-from weakref import WeakSet
 
 from . import _blobs
 from ._attempt import RETRY_SECONDS
@@ -14,24 +13,19 @@ from ._client import Client, Outage
 from ._errors import Cancelled, QuorateError, Rejected
 from ._job import BaseJob
 from ._json import pack, to_json
-from ._servers import Servers
 
-# The limit of a payload or result, and that of a cluster at machine level 1.
+# The limit of a payload or result.
 INLINE_BYTES_MAX = 512 * 1024
-ALWAYS_FITS = 64 * 1024
 # The limit of a value in the store, because its readers keep it in memory. The Rust library has the same.
 VALUE_BYTES_MAX = 256 * 1024 * 1024
 # A job is dead after 1,000 returns, so this delay lets it outlast an outage of three days.
 RETURN_SECONDS_MAX = 300
 
-# A machine level never decreases.
-_above_level_1: WeakSet[Servers] = WeakSet()
-
 
 async def encode_job(client: Client, job: Mapping[str, Any]) -> bytes:
     """Returns the JSON of a new job, after its payload has moved to the store if necessary."""
     encoded = to_json(job)
-    if len(encoded) <= ALWAYS_FITS or await _fits(client, content := to_json(job.get("payload"))):
+    if len(encoded) <= INLINE_BYTES_MAX or len(content := to_json(job.get("payload"))) <= INLINE_BYTES_MAX:
         return encoded
     file = await store(client, "payload", content, "payload.json")
     others = {name: value for name, value in job.items() if name != "payload"}
@@ -44,7 +38,7 @@ async def fit_result(job: BaseJob[Any], result: object) -> object:
     The work is done, so this waits for the store until the lease ends, and then raises `Cancelled`. Any `Exception`
     means that the result cannot be stored.
     """
-    if isinstance(result, bytes) or len(content := to_json(result)) <= ALWAYS_FITS or await _fits(job._client, content):
+    if isinstance(result, bytes) or len(content := to_json(result)) <= INLINE_BYTES_MAX:
         return result
     _check_size("result", content)
     outage = Outage(f"the large result of job {job.id}")
@@ -79,21 +73,6 @@ async def store(client: Client, subject: str, content: bytes, name: str) -> _blo
         raise (_no_room(subject, content, error) if _is_final(error) else error) from None
 
 
-async def _fits(client: Client, content: bytes) -> bool:
-    if not ALWAYS_FITS < len(content) <= INLINE_BYTES_MAX or client.servers in _above_level_1:
-        return len(content) <= INLINE_BYTES_MAX
-    try:
-        if (await client.get("cluster")).get("level") == 1:
-            return False
-    except Rejected:
-        # Not each kind of server reports a level.
-        pass
-    except QuorateError:
-        return True
-    _above_level_1.add(client.servers)
-    return True
-
-
 def _is_final(error: QuorateError) -> bool:
     """A token can be replaced."""
     return isinstance(error, Rejected) and error.code != "unauthenticated"
@@ -105,10 +84,9 @@ def _check_size(subject: str, content: bytes) -> None:
 
 
 def _no_room(subject: str, content: bytes, reason: object) -> Rejected:
-    limit = INLINE_BYTES_MAX if len(content) > INLINE_BYTES_MAX else "fewer in this cluster or queue"
     return Rejected(
-        f"the {subject} is too large: it has {len(content)} bytes, a job holds {limit}, and the blob store does not "
-        f"take it: {reason}, or store the data elsewhere and pass a reference",
+        f"the {subject} is too large: it has {len(content)} bytes, a job holds {INLINE_BYTES_MAX}, and the blob "
+        f"store does not take it: {reason}, or store the data elsewhere and pass a reference",
         "too_large",
     )
 

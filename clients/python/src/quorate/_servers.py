@@ -86,6 +86,8 @@ class Servers:
         self._new_context: Recipe = partial(context_from_files, *self._files[1:])
         self.is_incomplete_copy = False
         self.current = 0
+        # The servers that have reported a version with which this package works.
+        self.supported: set[int] = set()
         self._open_pools()
         # A wrong file is reported now, and not as an outage.
         self._authorization()

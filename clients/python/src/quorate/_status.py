@@ -84,7 +84,7 @@ class JobStatus:
 
 
 def _error(job: Mapping[str, Any]) -> str:
-    """`last_error` outlasts the attempts, but needs machine level 4."""
+    """`last_error` outlasts the attempts."""
     recorded = (attempt["error"] for attempt in reversed(job["attempts"]))
     errors = *recorded, job.get("last_error"), job["dead_reason"], (job.get("origin") or {}).get("error")
     return next(filter(None, errors), "")

@@ -1,5 +1,6 @@
 """Reads token files by the same rules as the program `quorate`."""
 
+import codecs
 import logging
 import os
 import stat
@@ -11,22 +12,28 @@ _reported: set[str] = set()
 
 
 def read_token(path: str) -> str:
-    """Returns the first token of a file in UTF-8 or UTF-16, with any line ends."""
+    """Returns the first token of a file with any line ends. Raises `ValueError` if the file is no text."""
     with open(path, "rb") as file:
         content = file.read()
         if path not in _reported and _is_public(file.fileno()):
             _reported.add(path)
             log.warning("%s: every user of this host can read this secret; run `chmod o-r` on the file", path)
-    # The error of a strict decoder would contain the token.
-    text = content.decode(_encoding(content), errors="replace")
-    return text.removeprefix("\ufeff").strip().replace("\r", "\n").partition("\n")[0]
+    return _decode(path, content).strip().replace("\r", "\n").partition("\n")[0]
 
 
-def _encoding(content: bytes) -> str:
-    """A token is ASCII, so every second byte of it is 0 in UTF-16."""
-    if content.startswith((b"\xfe\xff", b"\0")):
-        return "utf-16-be"
-    return "utf-16-le" if content.startswith(b"\xff\xfe") or content[1:2] == b"\0" else "utf-8"
+def _decode(path: str, content: bytes) -> str:
+    """Reads UTF-16 if the file begins with its byte order mark, and otherwise UTF-8."""
+    encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+    try:
+        text = content.decode(encoding)
+    except UnicodeDecodeError:
+        # This error contains the token, so it must not become the context of another one.
+        text = None
+    if text is None:
+        raise ValueError(f"{path} is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8")
+    if "\0" in text:
+        raise ValueError(f"{path} contains a NUL character, as UTF-16 without a byte order mark does; save it as UTF-8")
+    return text
 
 
 def _is_public(file: int) -> bool:

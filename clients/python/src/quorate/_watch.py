@@ -1,24 +1,20 @@
 """Waits for the jobs of many empty queues with one request, so that they need no thread and no connection each."""
 
-import math
 import threading
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
 
 from ._attempt import RETRY_SECONDS
-from ._client import Client, Outage, log
+from ._client import Client, Outage
 from ._errors import QuorateError, Rejected
 from ._io import run
-from ._time import now
 
 # A request cannot take further queues while it waits, so another one starts next to it. The last of these is brief.
 OVERLAPS_MAX = 3
 WAIT_SECONDS, BRIEF_WAIT_SECONDS = 1.0, 0.05
 # The limit of one request.
 QUEUES_MAX = 1000
-# The time after which a cluster that has rejected the request may have been updated.
-REJECTED_SECONDS = 60.0
 
 Wake = Callable[[], None]
 
@@ -35,14 +31,9 @@ class Watch:
         self._waiting: dict[Wake, str] = {}
         # The queues of each request in progress.
         self._requests: list[frozenset[str]] = []
-        self._rejected_until = -math.inf
-
-    @property
-    def is_available(self) -> bool:
-        return now() >= self._rejected_until
 
     def add(self, queue: str, wake: Wake) -> None:
-        """Calls `wake` once, from another thread, when the queue may have a job or the watch has become unavailable."""
+        """Calls `wake` once, from another thread, when the queue may have a job."""
         with self._lock:
             self._waiting[wake] = queue
             request = self._next_request()
@@ -87,13 +78,10 @@ class Watch:
         try:
             response = run(self._client.call("POST", "leases/wait", request, wait=wait, one_round=True))
         except QuorateError as error:
-            if isinstance(error, Rejected) and error.code != "unauthenticated":
-                log.debug("each queue has its own request, because the cluster rejects a common one: %s", error)
-                self._rejected_until = now() + REJECTED_SECONDS
-                return queues
             if self._waiting:
                 self._outage.failed(error)
             time.sleep(RETRY_SECONDS)
-            return frozenset()
+            # The cause can be one of the queues, which must not stop the others.
+            return queues if isinstance(error, Rejected) else frozenset()
         self._outage.succeeded()
         return frozenset(response.body["queues"])

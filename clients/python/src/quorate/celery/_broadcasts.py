@@ -1,4 +1,4 @@
-"""The names to which messages are broadcast, and the error of a cluster that has no broadcasts for this client.
+"""The names to which messages are broadcast, and the error of a client that lacks the roles for them.
 
 Each receiver has the temporary queue `ADDRESS.RANDOM`, so it never gets a message for an earlier one of the same name.
 After the namespace, each address begins with `celery`, so that one pattern of a role covers all of them.
@@ -11,13 +11,15 @@ from contextlib import contextmanager
 from typing import Any
 
 from .._client import Client, log
-from .._errors import QuorateError, Rejected, reason_of
+from .._errors import QuorateError, Rejected
 from .._names import NAME_BYTES_MAX
 from ._messages import send
 from ._options import Settings
 
 FEATURES = "remote control, events, rpc:// and Broadcast queues"
 EVENTS = "celeryev"
+# The pause after a denied broadcast. Each one is an entry in the audit log.
+REJECTED_SECONDS = 60.0
 # The length of the random part of a name, and of the digest of a long one.
 _DIGITS = 16
 _ADDRESS_MAX = NAME_BYTES_MAX - 1 - _DIGITS
@@ -25,8 +27,8 @@ _ADDRESS_MAX = NAME_BYTES_MAX - 1 - _DIGITS
 _warned: set[str] = set()
 
 
-class Unsupported(Rejected, NotImplementedError):
-    """Applications for 0.1.1 expect `NotImplementedError`."""
+class MissingRoles(Rejected):
+    """The roles of this client do not permit temporary queues or broadcasts."""
 
 
 def is_control(name: str) -> bool:
@@ -61,27 +63,20 @@ def broadcast(client: Client, settings: Settings, message: Mapping[str, Any], ad
 
 @contextmanager
 def explained(settings: Settings) -> Iterator[None]:
-    """Raises `Unsupported` if the cluster rejects temporary queues or broadcasts as such."""
+    """Raises `MissingRoles`, which names the roles, if the cluster forbids the request."""
     try:
         yield
     except Rejected as error:
-        if error.code == "forbidden":
-            need = (
-                f"the roles worker and producer for {settings.namespace}celery*; add them to the roles file ({error})"
-            )
-        elif error.code == "level_not_active":
-            need = "machine level 3; run `quorate cluster upgrade`"
-        elif error.code == "unimplemented" or reason_of(error) in ("no_such_route", "no_temporary_queues"):
-            need = "Quorate 0.1.2; update the servers, and run `quorate cluster upgrade`"
-        else:
+        if error.code != "forbidden":
             raise
-        raise Unsupported(f"{FEATURES} need {need}", error.code) from None
+        roles = f"the roles worker and producer for {settings.namespace}celery*"
+        raise MissingRoles(f"{FEATURES} need {roles}; add them to the roles file ({error})", error.code) from None
 
 
 def do_without(error: QuorateError) -> None:
     """Logs one line for a process, although several of its parts fail for the same reason."""
-    reason = str(error).partition(";")[0] if isinstance(error, Unsupported) else f"{FEATURES} fail: {error.code}"
+    reason = str(error).partition(";")[0] if isinstance(error, MissingRoles) else f"{FEATURES} fail: {error.code}"
     if reason not in _warned:
         _warned.add(reason)
-        text = error if isinstance(error, Unsupported) else f"{FEATURES} fail: {error}"
+        text = error if isinstance(error, MissingRoles) else f"{FEATURES} fail: {error}"
         log.warning("%s; other tasks are not affected; restart this process after the change", text)

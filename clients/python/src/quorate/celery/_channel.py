@@ -107,7 +107,7 @@ class Channel(Routing):
             if all(is_control(it) or self._kind(it) != "direct" for it in exchanges):
                 return []
         self._subscriptions.check_lasting(queue)
-        return self._settings.sources(self._client, queue)
+        return self._settings.sources(queue)
 
     def _open(self, attempt: Attempt, no_ack: bool) -> virtual.Message | None:
         if isinstance(content := receive(self._client, attempt), Outcome):

@@ -13,7 +13,7 @@ from kombu.exceptions import OperationalError
 
 from .._client import log
 from .._errors import OverQuota, Rejected
-from ._broadcasts import Unsupported, do_without
+from ._broadcasts import MissingRoles, do_without
 from ._delayed import QUEUES
 
 DRIVER = "quorate"
@@ -58,11 +58,11 @@ def _reply(consumer: Any, node: Any, data: object, exchange: str, routing_key: s
 
 
 def _mingle(sync: Any, consumer: Any) -> None:
-    """A cluster that is old or full still needs workers."""
+    """A worker also starts without the roles for broadcasts, and in a cluster that is full."""
     try:
         if consumer.app.conf.worker_enable_remote_control:
             sync(consumer)
-    except (Unsupported, OverQuota) as error:
+    except (MissingRoles, OverQuota) as error:
         do_without(error)
     except (Rejected, OperationalError) as error:
         log.warning("this worker starts without the revocations that the others know: %s", error)

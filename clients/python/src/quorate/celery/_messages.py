@@ -1,10 +1,10 @@
 """Sends and receives messages, each in the first of three forms that the cluster accepts.
 
-1. The payload is the JSON document of `_jobs.py`. A worker of 0.1.1 reads only this form.
+1. The payload is the JSON document of `_jobs.py`. The dashboard can show it, and a search can find it.
 2. The payload is the packed document, whose body is neither escaped nor encoded.
 3. The packed document is a file in the blob store, and the input of the job. The cleanup deletes it after the job.
 
-The cluster decides what fits, because its limit depends on its machine level.
+The cluster decides what fits, because the quota of a queue and the copies of a broadcast have limits too.
 """
 
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ from .._client import Client, log, new_key
 from .._errors import QuorateError, Rejected, Unavailable
 from .._io import run
 from .._json import to_json, unpack
-from .._large import ALWAYS_FITS, INLINE_BYTES_MAX, is_lost, return_delay, store
+from .._large import INLINE_BYTES_MAX, is_lost, return_delay, store
 from .._options import JobOptions, NewJob, document
 from .._time import now
 from ._jobs import from_document, options_of, packed, to_document, unpacked
@@ -28,7 +28,9 @@ from ._options import Settings
 PUBLISH_TIMEOUTS = 8
 # The property that stores the requests for a message, from one of these tries to the next.
 REQUESTS = "_quorate_requests"
-# The payload of the third form.
+# A request up to this size is not worth a file.
+SMALL_BYTES_MAX = 64 * 1024
+# The payload of the third form. Queued jobs contain this text, so it cannot change.
 STORED = {"message": "in the input, which needs a worker of Quorate 0.1.2"}
 # A consumer delivers nothing while it waits for the store. After a failure, it works this many times as long without it.
 PAUSE_FACTOR = 3
@@ -68,7 +70,7 @@ class _Requests:
                 return run(client.call("POST", path, body, key=key, retried_for=PUBLISH_TIMEOUTS * client.timeout)).body
             except Rejected as error:
                 # A small request has exceeded another limit, such as the quota of its queue.
-                if error.code != "too_large" or form == 3 or len(body) <= ALWAYS_FITS:
+                if error.code != "too_large" or form == 3 or len(body) <= SMALL_BYTES_MAX:
                     raise
             self._latest[path] = self._request(client, form + 1, options)
 

@@ -4,11 +4,9 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from .._client import Client
 from .._names import namespace, queue_name
 from .._time import seconds
 from ._ignored import warn_of_ignored
-from ._unprefixed import Unprefixed
 from ._url import virtual_host
 
 # A killed worker costs each of its prefetched tasks an attempt, so the default of a queue is too low.
@@ -27,22 +25,18 @@ class Settings:
         self.larger_priority_first = bool(_switch(options, "larger_priority_first"))
         # The beginning of all names of the application. It is empty without a prefix and a virtual host.
         self.namespace = namespace([_prefix(options, key) for key in PREFIXES], virtual_host(connection))
-        self._consume_unprefixed = _switch(options, "consume_unprefixed")
-        self._unprefixed = Unprefixed()
+        self._consume_unprefixed = bool(_switch(options, "consume_unprefixed"))
         warn_of_ignored(connection, OPTIONS)
 
     def queue(self, name: str) -> str:
         """Returns the name in Quorate of a queue of the application."""
         return queue_name(self.namespace + name)
 
-    def sources(self, client: Client, name: str) -> list[str]:
+    def sources(self, name: str) -> list[str]:
         """Returns the queues from which a consumer of a lasting queue takes its messages."""
-        own, unprefixed = self.queue(name), queue_name(name)
         if self.namespace and self._consume_unprefixed:
-            return [own, unprefixed]
-        if self.namespace and self._consume_unprefixed is None:
-            self._unprefixed.watch(client, unprefixed, own)
-        return [own]
+            return [self.queue(name), queue_name(name)]
+        return [self.queue(name)]
 
 
 def _invalid(key: str, value: object, advice: str) -> ValueError:

@@ -13,8 +13,7 @@ from .._attempt import RETRY_SECONDS
 from .._client import Client, log
 from .._errors import QuorateError, Rejected
 from .._time import now
-from .._watch import REJECTED_SECONDS
-from ._broadcasts import Unsupported, broadcast, do_without
+from ._broadcasts import REJECTED_SECONDS, MissingRoles, broadcast, do_without
 from ._bundles import bundled
 from ._options import Settings
 
@@ -86,7 +85,7 @@ class Outbox:
             try:
                 self._send(items)
                 self._is_discarding = False
-            except Unsupported as error:
+            except MissingRoles as error:
                 self._rejected = now() if items[0].is_event else self._rejected
                 do_without(error)
             except Exception as error:

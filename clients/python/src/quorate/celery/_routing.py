@@ -8,9 +8,8 @@ from kombu.exceptions import OperationalError
 from .._client import log
 from .._errors import OverQuota, Rejected
 from .._time import now
-from .._watch import REJECTED_SECONDS
 from . import _delayed
-from ._broadcasts import Unsupported, address_of, broadcast, do_without, is_control, is_reply
+from ._broadcasts import REJECTED_SECONDS, MissingRoles, address_of, broadcast, do_without, is_control, is_reply
 from ._jobs import is_task
 from ._messages import send
 from ._results import is_result_queue
@@ -62,7 +61,7 @@ class Routing(Topology):
             self._broadcast(message)
         elif needs_queue and not queues:
             # The subscriptions of a topic may all discard the task, so their number proves nothing.
-            with suppress(Unsupported):
+            with suppress(MissingRoles):
                 if kind == "fanout" and self._broadcast(message):
                     return
             raise _unroutable(exchange, routing_key)
@@ -79,7 +78,7 @@ class Routing(Topology):
         try:
             if now() >= self._rejected_until.get(exchange, 0):
                 self._broadcast(message)
-        except Unsupported as error:
+        except MissingRoles as error:
             self._rejected_until[exchange] = now() + REJECTED_SECONDS
             do_without(error)
 

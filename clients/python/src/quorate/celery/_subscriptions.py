@@ -10,7 +10,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from .._client import log
 from .._errors import OverQuota
-from ._broadcasts import EVENTS, Unsupported, address_of, do_without, is_control, is_reply
+from ._broadcasts import EVENTS, MissingRoles, address_of, do_without, is_control, is_reply
 from ._mailbox import Mailbox
 from ._results import is_result_queue, mailbox_for
 
@@ -98,7 +98,7 @@ class Subscriptions:
                 continue
             try:
                 mailboxes[address] = Mailbox(transport.cluster, transport.settings, address, SECONDS, self)
-            except (Unsupported, OverQuota) as error:
+            except (MissingRoles, OverQuota) as error:
                 if not self.has_commands(queue):
                     raise
                 do_without(error)

@@ -41,7 +41,7 @@ class AttemptFailed(Summarized):
     """Ends an attempt after which the task runs again. Its cause is the exception of the task."""
 
 
-# Workers up to version 0.1.2 put the name of `AttemptFailed` first.
+# The errors that workers up to version 0.1.2 have stored begin with the name of `AttemptFailed`.
 _SUMMARY = re.compile(rf"(?:{re.escape(__name__)}\.{AttemptFailed.__name__}: )?(\w+(?:\.[\w<>]+)+)(: |$)")
 
 
