@@ -223,7 +223,6 @@ fn redact(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::buckets;
 
     #[test]
     fn servers_get_a_scheme_and_display_no_credential() {
