@@ -150,8 +150,6 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    pub(crate) use quorate_core::text::size;
-
     use indicatif::TermLike;
     use std::io;
     use std::sync::mpsc;
