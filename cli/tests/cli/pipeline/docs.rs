@@ -58,9 +58,10 @@ fn follow(page: &str) {
 
 #[test]
 fn the_examples_of_the_docs_work() {
-    let read = |page| {
-        std::fs::read_to_string(format!("{}/../{page}", env!("CARGO_MANIFEST_DIR"))).unwrap()
-    };
+    // `make upgrade-test` names the sources of the last release.
+    let source = std::env::var("DOCS_SOURCE");
+    let source = source.unwrap_or_else(|_| format!("{}/..", env!("CARGO_MANIFEST_DIR")));
+    let read = |page| std::fs::read_to_string(format!("{source}/{page}")).unwrap();
     follow(&read("docs/pipelines.md"));
     let page = read("docs/getting-started.md");
     let mut sections = page.split("\n## ");
