@@ -96,10 +96,9 @@ kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes thr
 	$(NEEDS_CLUSTER)
 	$(call NEEDS,initdb)
 	tools/find-venv.sh $(TARGET)/moto tests/s3/requirements.txt
-	tests/upgrade/build-commit.sh 2ca280bf $(TARGET)/upgrade --server
-	tests/upgrade/build-commit.sh 97b0eadf $(TARGET)/upgrade
-	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --quorate $(BIN)/quorate --previous $(TARGET)/upgrade/97b0eadf \
-	    --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/moto/bin/moto_server
+	tests/upgrade/build-commit.sh $(RELEASE) $(TARGET)/upgrade
+	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --quorate $(BIN)/quorate --previous $(TARGET)/upgrade/$(RELEASE) \
+	    --moto $(TARGET)/moto/bin/moto_server
 
 setup: ## install the servers and tools that `make test ALL=1` needs; FULL=1 adds those of `make test-full`
 	tools/setup.sh $(if $(filter-out 0,$(FULL)),full)
@@ -112,7 +111,7 @@ lint: check
 
 test: ## run the tests that need only Rust: units, models, sockets, killed processes, simulations; ALL=1 adds all features and real servers, and ALSO="lint deny" further targets
 	@trap 'echo "The other tests: $(if $(filter-out 0,$(ALL)),,make setup && make test ALL=1; )make test-full"' EXIT
-	$(RUN_STEPS) $(if $(filter-out 0,$(ALL)),$(ALL_STEPS),test-rust)
+	$(RUN_STEPS) $(if $(filter-out 0,$(ALL)),$(HEAVY_STEPS) --in-pairs $(LIGHT_STEPS),test-rust)
 	$(if $(ALSO),$(MAKE) --no-print-directory $(ALSO))
 
 test-full: ## run what `make test ALL=1` leaves out: more seeds and faults, the benchmarks, a browser, all containers, Kubernetes
@@ -127,14 +126,14 @@ test-films: ## convert a directory of real films, and count the successes; FILMS
 	$(if $(BINARIES),,$(BUILD_DEMO))
 	PATH=$$ffmpeg:$$PATH examples/transcode/tests/library.py "$(or $(BINARIES),$(TARGET)/debug)/transcode" "$$FILMS" $(OPTIONS)
 
-compat: compat-rust compat-programs ## check that all that the released versions offer still exists: Rust items, routes, methods, flags, settings, metrics, Python names, chart values
+compat: test-build-all ## check that the OpenAPI documents and the .proto files break no client of 0.1.3
+	$(call USE,python3 buf)
+	python3 -B -m unittest discover --quiet --start-directory tests/compat
+	tests/compat/check.py $(BIN)/quorate
 
-upgrade-test: test-build-all ## build the released versions, and upgrade their clusters under load, roll back, activate, and run their clients; needs the git history
+upgrade-test: upgrade-examples ## run the guides and examples of 0.1.3; build it, upgrade its clusters under load, roll back, activate, and run its clients; needs the git history
 	$(call NEEDS,python3 initdb)
 	tests/upgrade/run.py $(BIN)/quorate
-	$(USE_FFMPEG)
-	tests/upgrade/build-commit.sh d8b7fce8 $(TARGET)/upgrade --transcode
-	examples/transcode/tests/old_worker.py $(BIN)/transcode $(BIN)/quorate $(TARGET)/upgrade/d8b7fce8-transcode/bin/transcode
 
 deep-test: ## keep 1 GiB of jobs on nodes with 256 MiB, kill them and replace one; BINARIES=DIR uses existing programs
 	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-processes)

@@ -1,13 +1,16 @@
 # The steps of `make check`, `make test` and `make test-full`. Each can run alone, as in `make test-python`.
-# They run one after the other, so that no test with a real clock runs next to a compiler.
+# They run one after the other, so that no test with a real clock runs next to a compiler. Only LIGHT_STEPS run in pairs.
 # A step exits with 116 if a program is missing, and with 117 if the kernel lacks a feature.
 
 QUICK_CHECKS := check-format check-tidy check-workflows check-python
-ALL_STEPS := test-rust-all test-cgroup test-fuzz test-standby test-move test-pipelines test-batch test-ffmpeg test-guides test-images test-languages test-clients test-python test-chart test-publish test-archives compat-programs compat-rust check-dependencies e2e-cluster
+HEAVY_STEPS := test-rust-all test-cgroup test-batch test-ffmpeg test-images test-languages test-python check-rustdoc e2e-cluster
+# Each of these mostly waits or uses one processor, and has ports and directories of its own. The long ones come first.
+LIGHT_STEPS := test-pipelines test-move test-standby test-guides test-examples test-chart test-clients test-fuzz test-publish test-archives compat check-dependencies
+ALL_STEPS := $(HEAVY_STEPS) $(LIGHT_STEPS)
 E2E_STEPS := e2e-metrics e2e-start e2e-containers e2e-kubernetes
 FULL_STEPS := test-long test-simulations test-chaos test-standby-long test-move-long test-outage test-pipelines-long test-batch-long test-ffmpeg-long test-guides-long test-images-long test-languages-long test-clients-long test-python-long test-publish-long test-leaves test-openapi test-dashboard $(E2E_STEPS)
-STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-test kube-test demo-kubernetes
-STEPS := test-build test-rust $(STATIC_STEPS)
+STATIC_STEPS := test-build-all e2e-images $(QUICK_CHECKS) check-clippy check-shipped $(ALL_STEPS) $(FULL_STEPS) upgrade-examples upgrade-test kube-test demo-kubernetes
+STEPS := setup test-build test-rust $(STATIC_STEPS)
 .PHONY: $(STEPS)
 
 $(STEPS): SHELL := tools/run-timed.sh
@@ -35,6 +38,13 @@ NEEDS = for program in $1; do tools/find-program.sh $$program > /dev/null; done
 USE = for program in $1; do found=$$(tools/find-program.sh $$program); [ "$$found" -ef "$$(command -v $$program)" ] || PATH=$${found%/*}:$$PATH; done
 USE_FFMPEG := $(call USE,ffmpeg)
 RUST_GUIDE := docs/guides/rust-service.md
+# The examples of these pages are written like guides.
+PAGES_LIKE_GUIDES := docs/local-runs.md docs/pipeline-cache.md docs/pipeline-results.md docs/resume.md
+# The commit of 0.1.3.
+RELEASE := e6c2114b
+# The messages of Cargo about the shared build, which name its libraries.
+ARTIFACTS := $(BIN)/artifacts.json
+WITH_PACKAGE := tools/find-venv.sh $(TARGET)/python clients/python/tests/requirements.txt; PYTHONPATH=clients/python/src $(TARGET)/python/bin/python -B
 NEEDS_FOR_GUIDES := $(call NEEDS,python3 unshare curl jq); $(call USE,ip); unshare --net true 2> /dev/null || unshare --map-root-user --net true || exit 117
 TEST_BATCH := PYTHONPATH=tests/upgrade examples/transcode/tests/batch.py
 VERSION := $(shell sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
@@ -65,6 +75,9 @@ check-clippy:
 check-shipped:
 	tools/check-shipped-features.sh
 
+check-rustdoc:
+	tools/check-rustdoc.sh
+
 check-dependencies:
 	$(call NEEDS,cargo-deny)
 	export PATH="$$PATH:$(TOOLS)/cargo-deny/bin"
@@ -85,7 +98,8 @@ test-rust: test-build
 
 test-build-all:
 	$(if $(word 2,$(BIN)),echo 'these tests need a checkout and a target directory without spaces in their paths' >&2; exit 1)
-	$(CARGO) build --locked --workspace --all-features --bins --tests
+	mkdir -p $(BIN)
+	$(CARGO) build --locked --workspace --all-features --bins --tests --message-format json-render-diagnostics > $(ARTIFACTS)
 
 # This includes each test that is ignored because it needs a program.
 test-rust-all: test-build-all
@@ -173,13 +187,38 @@ test-ffmpeg test-ffmpeg-long: test-build-all
 test-guides: test-build-all
 	$(NEEDS_FOR_GUIDES)
 	$(call USE,ffmpeg node)
-	python3 -B -m unittest discover --quiet --start-directory tests/guides
-	tests/guides/follow.py $(BIN) $(filter-out $(RUST_GUIDE),$(wildcard docs/guides/*.md))
+	python3 -B tests/guides/test_follow.py --quiet
+	tests/guides/follow.py $(BIN) $(filter-out $(RUST_GUIDE),$(wildcard docs/guides/*.md)) $(PAGES_LIKE_GUIDES)
 
-# The guide to Rust builds a new project against the last commit. The examples of the other pages are written like guides.
+# The guide to Rust builds a new project against the last commit.
 test-guides-long: test-build-all
 	$(NEEDS_FOR_GUIDES)
-	tests/guides/follow.py $(BIN) $(RUST_GUIDE) docs/{local-runs,pipeline-cache,pipeline-results,resume}.md
+	tests/guides/follow.py $(BIN) $(RUST_GUIDE)
+
+test-examples: test-build-all
+	$(NEEDS_FOR_GUIDES)
+	$(call USE,helm)
+	export PROGRAMS=$(BIN) ARTIFACTS=$(ARTIFACTS)
+	$(WITH_PACKAGE) tests/guides/test_examples.py --quiet
+	$(WITH_PACKAGE) tests/guides/examples.py $(BIN) $(ARTIFACTS)
+
+# The guides and examples of the release, with today's programs, package, chart and crates. Its own tests run most of them.
+upgrade-examples: test-build-all
+	git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the history; run: git fetch --unshallow' >&2; exit 116; }
+	$(NEEDS_FOR_GUIDES)
+	$(call USE,ffmpeg node go helm)
+	old=$$(mktemp -d)
+	trap 'rm -rf "$$old"' EXIT
+	git archive $(RELEASE) | tar --extract --directory "$$old"
+	tests/compat/intended.py "$$old"
+	$(WITH_PACKAGE) tests/guides/examples.py $(BIN) $(ARTIFACTS) --source "$$old"
+	tests/guides/follow.py $(BIN) $$(ls "$$old"/docs/guides/*.md | grep -vF $(RUST_GUIDE)) $(addprefix "$$old"/,$(PAGES_LIKE_GUIDES))
+	DOCS_SOURCE=$$old $(TEST_ALL) --quiet --test cli -- pipeline::docs
+	PYTHONPATH=$$old/tests/upgrade "$$old/tests/languages/test_examples.py" $(BIN)/quorate node go
+	TESTS=$$old/clients/python/tests tools/check-python-package.sh $(BIN)/quorate $(TARGET)/python \
+	    test_docs test_plain_http test_fastapi test_pytest_plugin.PluginTest.test_the_examples_of_the_documentation \
+	    test_django.WorkerTest.test_the_documentation_in_a_new_project \
+	    test_fanout.FanOutTest.test_the_example_of_the_documentation test_opentelemetry.TracingTest.test_the_example_of_the_documentation
 
 # ENGINE=podman runs the same tests with Podman.
 test-images test-images-long: test-build-all
@@ -229,12 +268,6 @@ test-archives:
 	$(call NEEDS,python3)
 	tools/check-crates.py choices
 	tools/check-crates.py archives
-
-compat-rust:
-	tools/check-compat-rust.sh
-
-compat-programs: test-build-all
-	tools/check-compat.sh $(BIN)/quorate
 
 # Without the syncs, the writing of the images would stall the syncs of the nodes.
 e2e-cluster: test-build-all

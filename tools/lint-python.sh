@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/python
 
 python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null || { echo 'install Python 3.11 or newer, with venv' >&2; exit 116; }
-tools/install-venv.sh "$venv" clients/python/tests/requirements.txt tests/compat/requirements.txt
+tools/install-venv.sh "$venv" clients/python/tests/requirements.txt
 [ "${1:-}" != --install ] || exit 0
 
 # The two exceptions are older than this check, and have no type annotations.

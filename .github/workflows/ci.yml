@@ -17,7 +17,7 @@ concurrency:
 env:
   CARGO_INCREMENTAL: "0"
   STRICT: "1"
-  # The lints and the guard of the Rust API depend on the version.
+  # The lints depend on the version.
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:

@@ -12,7 +12,7 @@ env:
   ADVISORIES: required
   CARGO_INCREMENTAL: "0"
   STRICT: "1"
-  # The lints and the guard of the Rust API depend on the version.
+  # The lints depend on the version.
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
@@ -35,7 +35,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The test of upgrades builds earlier commits.
+          # The test of upgrades builds the last release.
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt

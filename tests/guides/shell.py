@@ -12,6 +12,9 @@ from pathlib import Path
 JOB_NOTICE = re.compile(
     r"^(?:bash: line \d+: +\d+|\[\d+\][-+ ]) +(?:Killed|Terminated|Done|Exit \d+).*\n", re.MULTILINE
 )
+AS_ROOT = [] if os.geteuid() == 0 else ["--map-root-user"]
+# Runs a program without a network. Its descendants end with it.
+UNSHARE = ["unshare", *AS_ROOT, "--net", "--pid", "--mount-proc", "--kill-child"]
 
 
 @dataclass
@@ -27,9 +30,8 @@ class Shell:
         self.scratch = scratch
         self.commands = 0
         (scratch / "home").mkdir()
-        user = [] if os.geteuid() == 0 else ["--map-root-user"]
         self.process = subprocess.Popen(
-            ["unshare", *user, "--net", "--pid", "--mount-proc", "--kill-child", "bash"],
+            [*UNSHARE, "bash"],
             cwd=scratch / "home",
             env=environment,
             stdin=subprocess.PIPE,

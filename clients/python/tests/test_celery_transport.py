@@ -1,6 +1,8 @@
 """The transport for Celery, as producers and the consumers of kombu use it."""
 
 import queue
+import re
+import ssl
 import uuid
 from datetime import datetime, timezone
 from typing import Any
@@ -10,6 +12,7 @@ from celery_app import create
 from kombu import Connection, Consumer, Exchange, Queue
 from kombu.exceptions import OperationalError
 from support import QUORATE, TIMEOUT, Test, api, free_addresses, until
+from test_docs import blocks
 
 import quorate
 from quorate.celery import queue_name
@@ -28,6 +31,23 @@ class TransportTest(Test):
 
     def counts(self, server: str, state: str) -> dict[str, int]:
         return {it["name"]: it["counts"][state] for it in api(server, "GET", "/v1/queues")["items"]}
+
+    def test_the_settings_of_the_documentation(self) -> None:
+        certs = "cluster certs --dir certs --cluster test --nodes 1 --host 127.0.0.1"
+        self.start(QUORATE, *certs.split()).finish()
+        plain, _ = self.dev()
+        secure, _ = self.dev("--token-file", "certs/token", "--tls-cert", "certs/api.crt", "--tls-key", "certs/api.key")
+        token = (self.dir / "certs/token").read_text().strip()
+        start, cluster = blocks("docs/celery.md", "python")
+        cluster = re.sub(r"queue-\d:7072", secure, cluster).replace("TOKEN", token)
+        program = "import celery; app = celery.Celery(); app.config_from_object('settings'); app.send_task('note')"
+        for settings in start.replace("127.0.0.1:7072", plain), start + cluster:
+            (self.dir / "settings.py").write_text(settings)
+            self.python("-B", "-c", program).finish()
+        self.assertEqual(self.counts(plain, "ready"), {"celery": 1})
+        context = ssl.create_default_context(cafile=self.dir / "certs/ca.crt")
+        jobs = quorate.Queue("celery", f"https://{secure}", token=token, ssl_context=context).jobs()
+        self.assertEqual([job.labels["task"] for job in jobs], ["note"])
 
     def test_different_names_stay_different(self) -> None:
         server, _ = self.dev()

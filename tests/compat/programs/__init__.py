@@ -1,1 +1,0 @@
-"""The guards of everything but the Rust items. Each compares a part of two snapshots, which are directories."""

@@ -1,5 +1,0 @@
-"""Runs `python -m quorate`."""
-import sys
-from ._command import main
-if __name__ == '__main__':
-    sys.exit(main())
