@@ -14,12 +14,18 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import record_dev
 import record_edition_2
 import record_elections
 import record_level_3
+import record_level_4
 import record_local
+import record_small_cache
+import record_small_disk
 from stores import Postgres
 from support import Server, run, send, spawn, until
+
+Requests = Callable[[Server], Iterator[dict[str, Any]]]
 
 DAY_MS = 86_400_000
 HOUR_MS = 3_600_000
@@ -189,6 +195,7 @@ def add_rows(server: Server, quorate: Path) -> None:
     for add in add_jobs, add_sharing, add_batches, add_schedules_and_pipelines, add_level_2:
         add(server)
     record_level_3.add(server, quorate)
+    record_level_4.add(server)
 
 
 def add_files(server: Server, quorate: Path, blobs: Path) -> None:
@@ -251,6 +258,7 @@ def queue_requests(server: Server) -> Iterator[dict[str, Any]]:
     for runs in (f"/v1/pipelines/{name}/runs" for name in ("graph", "films", "squares")):
         paths += [f"{runs}/{it['id']}/results" for it in server.list_all(runs)]
     paths += [f"/v1/jobs/{it['id']}/items" for it in server.list_all("/v1/queues/graph--all/jobs")]
+    paths += ["/v1/queues/orders/jobs?payload_contains=A-3", "/v1/queues/undelivered/jobs?origin=mail"]
     yield from ({"request": f"GET {path}"} for path in paths)
     yield KEYED
     yield KEYED | {"headers": SHORT_KEY}
@@ -280,7 +288,7 @@ def common(first: Any, second: Any) -> Any:
     return {name: common(first[name], second[name]) for name in kept}
 
 
-def observe(quorate: Path, pattern: str, source: Path) -> list[dict[str, Any]]:
+def observe(quorate: Path, pattern: str, source: Path, requests: Requests) -> list[dict[str, Any]]:
     """Starts a server from a data directory, a dump or a backup. Returns requests with their responses."""
     with ExitStack() as stack:
         server = Server(stack, pattern, Path(stack.enter_context(tempfile.TemporaryDirectory())) / "data")
@@ -295,13 +303,15 @@ def observe(quorate: Path, pattern: str, source: Path) -> list[dict[str, Any]]:
         server.start(quorate)
         if source.suffix == ".sql":
             until("the row of the inbox is a job", lambda: send(server.address, "GET /v1/queues/inbox")[0] == 200)
-        requests = (queue_requests if pattern == "work-queue" else election_requests)(server)
-        return [it | {"response": server.api(it["request"], it.get("body"), it.get("headers", {}))} for it in requests]
+        return [
+            exchange | {"response": server.api(exchange["request"], exchange.get("body"), exchange.get("headers", {}))}
+            for exchange in requests(server)
+        ]
 
 
-def record_responses(quorate: Path, pattern: str, source: Path) -> None:
+def record_responses(quorate: Path, pattern: str, source: Path, requests: Requests) -> None:
     time_ms = time.time_ns() // 1_000_000
-    exchanges = common(observe(quorate, pattern, source), observe(quorate, pattern, source))
+    exchanges = common(observe(quorate, pattern, source, requests), observe(quorate, pattern, source, requests))
     # The numbers of new leases depend on other clients, such as that of an embedded node.
     for response in (it["response"] for it in exchanges if it["request"].endswith("/leases")):
         response.pop("session", None)
@@ -336,14 +346,16 @@ def record(quorate: Path, pattern: str, fill: Callable[[Server, Path, Path], Non
             assert list(out.glob("snapshot/values-*"))
             shutil.copytree(blobs, out / "blobs")
     for name in "log", "snapshot", "backup":
-        record_responses(quorate, pattern, out / name)
+        record_responses(quorate, pattern, out / name, queue_requests if pattern == "work-queue" else election_requests)
 
 
 def record_postgres(quorate: Path, out: Path) -> None:
     """Dumps a schema with a snapshot, later entries, a killed owner, and a rejected and a waiting row in its inbox."""
     with ExitStack() as stack:
         database, work = Postgres(stack), Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        server = Server(stack, "work-queue", work / "data", "--store", database.url).start(quorate)
+        server = Server(stack, "work-queue", work / "data", "--store", database.url)
+        record_level_4.add_aged_job(server, database, quorate)
+        server.start(quorate)
         add_rows(server, quorate)
         assert send(server.address, "POST /v1/cluster/snapshot")[0] == 200
         until("the database has a snapshot", lambda: database.sql("SELECT idx FROM quorate.snapshots"))
@@ -354,7 +366,7 @@ def record_postgres(quorate: Path, out: Path) -> None:
         server.process.wait()
         database.sql("""SELECT quorate.enqueue('inbox', '"waiting"', '{"priority":1}')""")
         out.write_text(database.dump("--schema=quorate"))
-    record_responses(quorate, "work-queue", out)
+    record_responses(quorate, "work-queue", out, queue_requests)
 
 
 def without_mask(data: bytes) -> bytes:
@@ -384,10 +396,15 @@ def main() -> None:
         record(quorate, "work-queue", fill_queue, out / "work-queue")
         record(quorate, "leader-election", fill_elections, out / "leader-election")
         record_postgres(quorate, out / "work-queue/postgres.sql")
+        for name, fill in ("adopted", record_small_disk.fill_adopted), ("shortened", record_small_disk.fill_shortened):
+            record_small_disk.record(quorate, fill, out / "work-queue" / name)
+            record_responses(quorate, "work-queue", out / "work-queue" / name, record_small_disk.requests)
         record_elections.record(quorate, out / "leader-election")
         (out / "work-queue/squares.toml").write_text(record_level_3.SQUARES)
         record_local.record(quorate, out / "local")
         record_edition_2.record(quorate, out / "edition-2")
+        record_small_cache.record(quorate, out / "small-cache")
+        record_dev.record(quorate, out / "dev")
         check_is_portable(out)
 
 

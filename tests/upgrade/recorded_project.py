@@ -60,5 +60,5 @@ class Project:
         return {str(file): file.read_text() for file in files if file.is_file()}
 
     def copy_to(self, out: Path) -> None:
-        # The .gitignore of the state would hide it from git.
-        shutil.copytree(self.directory, out, ignore=shutil.ignore_patterns(".gitignore"))
+        # The .gitignore of the state would hide it from git, which cannot store a socket.
+        shutil.copytree(self.directory, out, ignore=shutil.ignore_patterns(".gitignore", "socket"))

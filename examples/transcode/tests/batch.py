@@ -525,14 +525,14 @@ QUICK = [
     refusals,
     dry_run,
     foreign_file,
-    batch_upgrade.upgrade,
+    *batch_upgrade.QUICK,
     *batch_companions.QUICK,
     batch_copies.save_space,
 ]
 ALL = [*QUICK, late_foreign_file, ctrl_c, space, skips, edited_result, other_source, ladder, failed_check, damage]
 ALL += [obstacle, refused_space, full_disk, missing_encoder, no_able_worker]
 ALL += [changing_source, report, one_film, lock, terminal, cluster, demand, at_once, from_bucket, to_bucket, pipeline]
-ALL += [*batch_library.ALL, *batch_companions.OTHERS, *batch_copies.ALL, batch_upgrade.upgrade_years_later]
+ALL += [*batch_library.ALL, *batch_companions.OTHERS, *batch_copies.ALL, *batch_upgrade.OTHERS]
 
 
 def main() -> None:
