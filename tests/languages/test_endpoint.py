@@ -54,12 +54,12 @@ def https_needs_a_known_authority(stack, quorate):
     distrustful.wait()
     spawn(stack, work, Path("second.log"), {"QUORATE_SERVERS": server.url, "SSL_CERT_FILE": "certs/ca.crt"})
     done = server.api(f"GET /v1/jobs/{job}?wait_ms=60000")
-    # The response has no type, so it also has the member of version 0.1.2.
-    assert done.get("result") == {"authorization": "Bearer secret"} and done["result_base64"], done
+    # The response has no type.
+    assert done.get("result") == {"authorization": "Bearer secret"} and not done.get("result_base64"), done
 
 
 def a_local_run_repeats_its_jobs_with_files(stack, quorate):
-    Path("p.toml").write_text(f'edition = 2\n[[stages]]\nname = "upper"\nhttp = "http://127.0.0.1:{serve(stack)}/"\n')
+    Path("p.toml").write_text(f'[[stages]]\nname = "upper"\nhttp = "http://127.0.0.1:{serve(stack)}/"\n')
     Path("Müller.txt").write_text("abc")
     command = [quorate, "pipeline", "run", "p.toml", "--local", "Müller.txt"]
     run(*command)

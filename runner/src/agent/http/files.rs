@@ -148,7 +148,7 @@ async fn complete(
     };
     let mut completion = attempt.store_outputs(dir, prefix).await?;
     if let Some(body) = body.filter(|_| !has_result(&completion)) {
-        let adding = body.add_to(attempt.queue, &mut completion, false);
+        let adding = body.add_to(attempt.queue, &mut completion);
         attempt.transfer(adding).await?;
     }
     completion.handover = handover.boxed();

@@ -118,7 +118,7 @@ impl Endpoint {
             handover: body.decision(lease.stage.as_deref())?.boxed(),
             ..Completion::default()
         };
-        body.add_to(queue, &mut completion, true).await?;
+        body.add_to(queue, &mut completion).await?;
         Ok(completion)
     }
 

@@ -45,9 +45,8 @@ impl CallError {
 /// What the content type says about a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BodyType {
-    Json,
-    /// `text/plain`, which Go uses for JSON by default, or no type, which Node does.
-    Unstated,
+    /// A type of JSON, or `text/plain`, which Go uses for JSON by default, or no type, which Node does.
+    MaybeJson,
     Lines,
     Other,
 }
@@ -59,9 +58,9 @@ impl BodyType {
         let name = value.split(';').next().unwrap_or_default();
         match name.trim().to_ascii_lowercase().as_str() {
             LINES => Self::Lines,
-            name if name.starts_with("application/json") => Self::Json,
-            name if name.is_empty() || name == "text/plain" || name.ends_with("+json") => {
-                Self::Unstated
+            "" | "text/plain" => Self::MaybeJson,
+            name if name.starts_with("application/json") || name.ends_with("+json") => {
+                Self::MaybeJson
             }
             _ => Self::Other,
         }
@@ -108,22 +107,14 @@ impl Body {
     }
 
     /// Makes the body the result of a job.
-    ///
-    /// With `keeps_base64`, small JSON without its type is stored as bytes, as in version 0.1.2. REST and manifests then have it
-    /// both as JSON and in Base64.
     pub(super) async fn add_to(
         self,
         queue: &Queue,
         completion: &mut Completion,
-        keeps_base64: bool,
     ) -> Result<(), Failure> {
         let is_small = self.bytes.len() <= limits::INLINE_BYTES_MAX;
-        let is_marked = match self.kind {
-            BodyType::Json => true,
-            BodyType::Unstated => !(keeps_base64 && is_small),
-            BodyType::Lines | BodyType::Other => false,
-        };
-        if is_marked && is_json(&self.bytes) {
+        let may_be_json = self.kind == BodyType::MaybeJson;
+        if may_be_json && is_json(&self.bytes) {
             add_result(queue, completion, self.bytes).await
         } else if is_small {
             completion.result = self.bytes;

@@ -161,8 +161,7 @@ async fn stage(uri: Uri, headers: HeaderMap, body: String) -> Response {
 async fn stages_have_files_and_the_option_is_part_of_their_keys() {
     let url = serve(stage).await;
     let file = format!(
-        r#"edition = 2
-        stages = [
+        r#"stages = [
             {{ name = "split", cache = true, http = "{url}split", emits = true }},
             {{ name = "keep", cache = true, from = ["split"], kind = "filter", http = "{url}keep" }},
             {{ name = "upper", cache = true, from = ["keep"], http = "{url}upper" }},
@@ -187,7 +186,7 @@ async fn stages_have_files_and_the_option_is_part_of_their_keys() {
     }
 }
 
-/// Proves that the stages after an endpoint read its JSON without a type as JSON, and that a manifest keeps its Base64.
+/// Proves that the stages after an endpoint read its JSON without a type as JSON.
 #[tokio::test]
 async fn json_without_its_type_is_json_for_the_next_stage() {
     let url = serve(
@@ -202,8 +201,7 @@ async fn json_without_its_type_is_json_for_the_next_stage() {
     let mut results = Vec::new();
     for (kind, route) in [("map", "next"), ("join", "join")] {
         let file = format!(
-            r#"edition = 2
-            stages = [{{ name = "a", http = "{url}first" }}, {{ name = "b", from = ["a"], kind = "{kind}", http = "{url}{route}" }}]"#
+            r#"stages = [{{ name = "a", http = "{url}first" }}, {{ name = "b", from = ["a"], kind = "{kind}", http = "{url}{route}" }}]"#
         );
         let new = NewRun::new(vec![project.queue.item(&1).await.unwrap()]);
         let ran = project.run(route, &file, new).await;
@@ -211,5 +209,5 @@ async fn json_without_its_type_is_json_for_the_next_stage() {
     }
     assert_eq!(results[0], "application/json");
     assert_eq!(results[1]["payload"], json!({"n": 41}));
-    assert_eq!(results[1]["payload_base64"], "ewogIm4iOiA0MQp9Cg==");
+    assert_eq!(results[1].get("payload_base64"), None);
 }
