@@ -183,7 +183,7 @@ impl Entry<'_> {
         };
         let how = on_one_line(&how);
         let took_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let took = humantime::format_duration(Duration::from_millis(took_ms));
+        let took = quorate_core::text::duration(took_ms);
         if let Some(bars) = &self.display.bars {
             // The line stays above the bars. A closed terminal is no reason to fail.
             let _ = bars.println(format!("{} {how} after {took}", self.name));

@@ -9,7 +9,7 @@
 
 use super::attempt::Attempt;
 use super::cache::entry::Recorder;
-use super::files::{self, BYTE_ORDER_MARK, Layout, io_failure};
+use super::files::{self, Layout, io_failure};
 use super::workdir::{AttemptDir, EMIT, ITEMS};
 use crate::agent::new_item;
 use bytes::Bytes;
@@ -114,10 +114,8 @@ impl<'a> Outbox<'a> {
 }
 
 /// Removes a carriage return, and byte order marks. Any line can begin with them if the command concatenates files.
-fn line_content(mut line: &[u8]) -> &[u8] {
-    while let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK.as_bytes()) {
-        line = rest;
-    }
+fn line_content(line: &[u8]) -> &[u8] {
+    let line = quorate_core::encoding::without_mark(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 

@@ -1,7 +1,8 @@
 //! The decisions of filters and splitters.
 
-use super::files::{self, BYTE_ORDER_MARK, io_failure};
+use super::files::{self, io_failure};
 use super::workdir::{AttemptDir, ROUTE};
+use quorate_core::encoding::BYTE_ORDER_MARK;
 use quorate_core::supervisor::Exit;
 use quorate_work_queue::machine::{Failure, Handover, Lease, StageInfo, StageKind, limits};
 

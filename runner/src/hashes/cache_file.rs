@@ -3,12 +3,13 @@
 
 use super::key;
 use super::stamp::Stamp;
+use quorate_core::draft::{self, Draft};
 use quorate_work_queue::internal::Checksum;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -90,6 +91,7 @@ pub(super) fn write(file: &Path, entries: &Entries) -> io::Result<()> {
     dir.create(file.with_file_name(""))?;
     // The name is fixed, so that interrupted commands leave only one such file. The checksum reveals concurrent writers.
     let part = file.with_extension("part");
-    std::fs::write(&part, text)?;
-    std::fs::rename(part, file)
+    let draft = Draft::create(&part, draft::ORDINARY)?;
+    draft.file().write_all(text.as_bytes())?;
+    draft.rename(file)
 }

@@ -20,9 +20,6 @@ use quorate_work_queue::internal::disk_hint;
 use quorate_work_queue::machine::Failure;
 use std::io;
 
-/// The character with which some programs begin a text file.
-pub(super) const BYTE_ORDER_MARK: &str = "\u{feff}";
-
 /// Adds the name of the agent's setting to a failure of the library to load a payload.
 pub(super) fn name_blob_setting(failure: Failure) -> Failure {
     Failure {

@@ -1,10 +1,11 @@
 //! Turns the output files and the standard output of a command into the blobs and the result of its job.
 
 use super::local::{LocalFile, list, open, read, too_many};
-use super::{BYTE_ORDER_MARK, Layout, io_failure, name_blob_setting};
+use super::{Layout, io_failure, name_blob_setting};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesOrdered;
+use quorate_core::encoding::BYTE_ORDER_MARK;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::{BlobError, Blobs};
@@ -97,7 +98,8 @@ async fn store_output(
 /// Moves the position of a file past the byte order mark with which some programs begin it.
 async fn skip_byte_order_mark(mut file: File) -> io::Result<File> {
     blocking(move || {
-        let (mark, mut start) = (BYTE_ORDER_MARK.as_bytes(), Vec::new());
+        let mark = BYTE_ORDER_MARK.as_bytes();
+        let mut start = Vec::new();
         (&file).take(mark.len() as u64).read_to_end(&mut start)?;
         if start != mark {
             file.rewind()?;

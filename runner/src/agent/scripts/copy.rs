@@ -1,6 +1,7 @@
 //! Copies a script into the directory of an attempt. A link would let a job that writes to the same path destroy the user's file.
 
 use super::{Lookup, Script};
+use quorate_core::text::shell_word;
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -27,8 +28,8 @@ impl Script {
         else {
             return std::fs::copy(&path, to).map(drop);
         };
-        let quoted = program.replace('\'', r"'\''");
-        std::fs::write(to, format!("#!/bin/sh\nexec '{quoted}' \"$@\"\n"))?;
+        let quoted = shell_word(program);
+        std::fs::write(to, format!("#!/bin/sh\nexec {quoted} \"$@\"\n"))?;
         std::fs::set_permissions(to, Permissions::from_mode(0o755))
     }
 }
