@@ -16,9 +16,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
-/// A state machine with named sums. One of its commands waits until a sum is positive.
+/// A state machine with named sums. One of its commands waits until a sum is positive. The parameters are its oldest and its newest
+/// machine level.
 #[derive(Debug)]
-pub(crate) struct Sums {
+pub(crate) struct Sums<const MIN: u16 = 1, const MAX: u16 = 1> {
     sums: BTreeMap<String, i64>,
     slices: Vec<Vec<u8>>,
 }
@@ -29,10 +30,13 @@ pub(crate) enum Command {
     Take(String),
 }
 
+/// The query for the machine level at which the leader answers.
+const LEVEL: &str = "the level";
+
 #[derive(Debug)]
 pub(crate) struct NoDuties;
 
-impl StateMachine for Sums {
+impl<const MIN: u16, const MAX: u16> StateMachine for Sums<MIN, MAX> {
     type Command = Command;
     type Reply = i64;
     type Query = String;
@@ -42,7 +46,8 @@ impl StateMachine for Sums {
     type Event = String;
     type LeaderState = NoDuties;
     const NAME: &'static str = "sums";
-    const LEVEL: u16 = 1;
+    const LEVEL: u16 = MAX;
+    const LEVEL_MIN: u16 = MIN;
 
     fn new() -> Self {
         Self {
@@ -69,7 +74,10 @@ impl StateMachine for Sums {
     fn next_deadline(&self) -> Option<LogTime> {
         None
     }
-    fn query(&self, _: &NoDuties, _: LogTime, _: u16, name: String) -> Result<i64, Error> {
+    fn query(&self, _: &NoDuties, _: LogTime, level: u16, name: String) -> Result<i64, Error> {
+        if name == LEVEL {
+            return Ok(level.into());
+        }
         self.sums
             .get(&name)
             .copied()
@@ -110,16 +118,21 @@ impl StateMachine for Sums {
     }
 }
 
-impl LeaderState<Sums> for NoDuties {
-    fn new(_: &Sums, _: MonoInstant) -> Self {
+impl<const MIN: u16, const MAX: u16> LeaderState<Sums<MIN, MAX>> for NoDuties {
+    fn new(_: &Sums<MIN, MAX>, _: MonoInstant) -> Self {
         Self
     }
-    fn renewal_received(&mut self, _: &Sums, (): &(), _: MonoInstant) {}
-    fn renewal_confirmed(&mut self, _: &Sums, (): (), _: MonoInstant) -> Result<(), Error> {
+    fn renewal_received(&mut self, _: &Sums<MIN, MAX>, (): &(), _: MonoInstant) {}
+    fn renewal_confirmed(
+        &mut self,
+        _: &Sums<MIN, MAX>,
+        (): (),
+        _: MonoInstant,
+    ) -> Result<(), Error> {
         Ok(())
     }
-    fn event_applied(&mut self, _: &Sums, _: &String, _: MonoInstant) {}
-    fn take_due_commands(&mut self, _: &Sums, _: MonoInstant, _: &mut Vec<Command>) {}
+    fn event_applied(&mut self, _: &Sums<MIN, MAX>, _: &String, _: MonoInstant) {}
+    fn take_due_commands(&mut self, _: &Sums<MIN, MAX>, _: MonoInstant, _: &mut Vec<Command>) {}
     fn next_due(&self) -> Option<MonoInstant> {
         None
     }
@@ -539,4 +552,60 @@ async fn nodes_continue_while_the_runtime_of_the_application_is_blocked() {
         }
     });
     assert_eq!(Vec::from_iter(received), [4, 5, 6]);
+}
+
+/// Creates a cluster at level 1 with the sum `a`, and restarts it with a version that also supports level 2. Returns its leader, and the
+/// settings and the nodes of its followers.
+async fn outdated_cluster(dir: &Path) -> (Node<Sums<1, 2>>, Vec<(Config, Node<Sums<1, 2>>)>) {
+    let configs = configs(dir, 3);
+    let first = start_all(&configs).await;
+    execute(&first[0], add("a", 7)).await;
+    for node in first {
+        node.shutdown().await;
+    }
+    let mut nodes = Vec::new();
+    for config in configs {
+        let node: Node<Sums<1, 2>> = Node::start(config.clone()).await.unwrap();
+        nodes.push((config, node));
+    }
+    for (_, node) in &nodes {
+        node.ready(PATIENCE).await.unwrap();
+        assert_eq!(node.query(LEVEL.to_owned(), PATIENCE).await, Ok(1));
+    }
+    let leader = nodes[0].1.status().borrow().replica.leader;
+    let position = nodes
+        .iter()
+        .position(|(config, _)| Some(config.node) == leader);
+    (nodes.remove(position.unwrap_or(0)).1, nodes)
+}
+
+#[tokio::test]
+async fn the_first_upgraded_follower_has_the_minimum_level_activated_also_with_a_node_down() {
+    for has_absent_node in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (leader, mut followers) = outdated_cluster(dir.path()).await;
+        let (config, old) = followers.remove(0);
+        let (_, other) = followers.remove(0);
+        if has_absent_node {
+            other.shutdown().await;
+            // The leader must notice that the node is absent.
+            let principal = Principal::anonymous();
+            let deadline = tokio::time::Instant::now() + PATIENCE;
+            while leader.upgrade(&principal, 1).await.is_ok() {
+                assert!(tokio::time::Instant::now() < deadline);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+        old.shutdown().await;
+        let new: Node<Sums<2, 2>> = Node::start(config.clone()).await.unwrap();
+        assert_eq!(new.query(LEVEL.to_owned(), PATIENCE).await, Ok(2));
+        new.ready(PATIENCE).await.unwrap();
+
+        new.shutdown().await;
+        let old: Node<Sums<1, 2>> = Node::start(config).await.unwrap();
+        assert_eq!(old.query("a".to_owned(), PATIENCE).await, Ok(7));
+        for node in [old, leader, other] {
+            node.shutdown().await;
+        }
+    }
 }

@@ -6,7 +6,7 @@ mod search;
 use crate::NodeConfig;
 use crate::blobs::OWN;
 use crate::check;
-use crate::machine::{Answer, Command, Query, QueueStateMachine, Renewal, Renewed, Reply, limits};
+use crate::machine::{Answer, Command, Query, QueueStateMachine, Renewal, Renewed, Reply};
 use crate::service::{ClusterInfo, QueueService, RequestContext};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -100,23 +100,12 @@ impl QueueService for QueueNode {
     async fn execute(&self, caller: &RequestContext, mut command: Command) -> Result<Reply, Error> {
         check::command(&mut command)?;
         let mut timeout = caller.timeout;
-        if check::depends_on_level(&command) {
-            let begin = Instant::now();
-            // A level never falls, so the leader is asked only if this node has not applied the one that matters.
-            let needed = command.needed_level().map_or(limits::DISK_LEVEL, |it| it.0);
-            let level = match self.applied_level() {
-                applied if applied >= needed => applied,
-                _ => Box::pin(self.active_level(timeout)).await?,
-            };
-            check::at_level(&mut command, level)?;
-            timeout = timeout.saturating_sub(begin.elapsed());
-        }
         if let Command::Redrive {
             queue,
             redrive,
             after,
         } = &command
-            && search::is_needed(self, redrive)
+            && search::is_needed(redrive)
         {
             let begin = Instant::now();
             let search = Search::new(self, queue, timeout);
@@ -165,23 +154,8 @@ impl QueueService for QueueNode {
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
-        let (wait, mut timeout) = (query.wait(), caller.timeout);
-        let needed = match query {
-            Query::WaitForWork { .. } => {
-                Some((limits::TEMPORARY_LEVEL, "waiting for several queues"))
-            }
-            Query::Causes { .. } => Some((limits::OUTAGE_LEVEL, "grouping jobs by cause")),
-            Query::FindJobs { .. } => Some((limits::OUTAGE_LEVEL, "searching jobs")),
-            _ => None,
-        };
-        // A leader of an earlier version could not decode the query.
-        if let Some((needed, feature)) = needed.filter(|(needed, _)| self.applied_level() < *needed)
-        {
-            let begin = Instant::now();
-            let level = Box::pin(self.active_level(timeout)).await?;
-            check::feature_at_level(feature, needed, level)?;
-            timeout = timeout.saturating_sub(begin.elapsed());
-        }
+        let wait = query.wait();
+        let timeout = caller.timeout;
         let mut answer = match query {
             Query::FindJobs {
                 queue,

@@ -449,13 +449,10 @@ macro_rules! settings {
     ($($as:ident = $($field:ident).+;)* + with $($own:ident = $($place:ident).+;)*) => {
         impl Wire<Option<pb::Settings>> for Settings {
             fn into_pb(self) -> Option<pb::Settings> {
-                let mut pb = pb::Settings {
+                Some(pb::Settings {
                     $($as: Some(self.$($field).+),)*
                     $($own: self.$($place).+.into_pb(),)*
-                };
-                // A server of any version then chooses its default.
-                pb.max_bytes.take_if(|bytes| *bytes == Self::MAX_BYTES_UNSET);
-                Some(pb)
+                })
             }
             fn from_pb(pb: Option<pb::Settings>) -> Result<Self, Error> {
                 let (pb, mut settings) = (pb.unwrap_or_default(), Self::default());

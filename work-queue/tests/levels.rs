@@ -1,21 +1,17 @@
-//! Proves the limits and defaults that depend on the machine level, with real replicas.
+//! Proves that the data of each old machine level is served with all features, and the limits of large values, with real replicas.
 
-use crate::container::Container;
 use crate::library::double;
 use quorate_core::runtime::ProcessRole;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use quorate_work_queue::api::Api;
-use quorate_work_queue::cluster::Principal;
-use quorate_work_queue::errors::Code;
 use quorate_work_queue::jobs::{Bytes, NewJob};
-use quorate_work_queue::limits::{INLINE_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use quorate_work_queue::limits::{DEAD_RETENTION_MS, INLINE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec};
 use quorate_work_queue::queues::{Name, Settings};
 use quorate_work_queue::schedules::Schedule;
 use quorate_work_queue::workers::CancellationToken;
 use quorate_work_queue::{Context, Error, Job, JobError, NodeConfig, Queue, Worker};
-use serde_json::json;
 use std::time::Duration;
 
 /// Serves the API of a replica, and returns its URL.
@@ -32,12 +28,8 @@ pub(crate) async fn serve(node: &Queue) -> String {
     url
 }
 
-/// Starts a replica with the data of version 0.1.0, which is at level 1.
-async fn at_level_1(dir: &tempfile::TempDir) -> Queue {
-    of_release("0.1.0", dir).await
-}
-
-pub(crate) async fn of_release(version: &str, dir: &tempfile::TempDir) -> Queue {
+/// Starts a replica with the data of a release.
+async fn of_release(version: &str, dir: &tempfile::TempDir) -> Queue {
     let corpus = format!("/../tests/corpus/{version}/work-queue/log");
     for file in std::fs::read_dir(env!("CARGO_MANIFEST_DIR").to_owned() + &corpus).unwrap() {
         let file = file.unwrap();
@@ -48,155 +40,37 @@ pub(crate) async fn of_release(version: &str, dir: &tempfile::TempDir) -> Queue 
         .unwrap()
 }
 
-async fn upgrade(node: &Queue) {
-    let (cluster, caller) = (node.administration().unwrap(), Principal::anonymous());
-    assert_eq!(cluster.upgrade(&caller, 2).await, Ok(2));
-}
-
-/// Creates queues in each way, and returns their `max_bytes`: three defaults, and two explicit values.
-async fn new_quotas(queue: &Queue, prefix: &str) -> Vec<u64> {
-    let names =
-        ["job", "configured", "letters", "small", "large"].map(|it| format!("{prefix}-{it}"));
-    queue.enqueue(&names[0], &1).await.unwrap();
-    let mut settings = Settings::default();
-    settings.dead_letter = Some(Name::new(&names[2]).unwrap());
-    queue.configure(&names[1], settings.clone()).await.unwrap();
-    for (name, bytes) in [(&names[3], 256 << 20), (&names[4], 1 << 53)] {
-        settings.max_bytes = bytes;
-        queue.configure(name, settings.clone()).await.unwrap();
-    }
-    let mut quotas = Vec::new();
-    for name in &names {
-        quotas.push(queue.inspect(name).await.unwrap().settings.max_bytes);
-    }
-    quotas
-}
-
 #[tokio::test]
-async fn only_queues_that_are_new_at_level_2_have_no_default_quota() {
-    let (dir, small, large) = (tempfile::tempdir().unwrap(), 256 << 20, 1 << 53);
-    let node = at_level_1(&dir).await;
-    let remote = Queue::connect(&serve(&node).await).unwrap();
-    for (queue, prefix) in [(&node, "a"), (&remote, "b")] {
-        assert_eq!(
-            new_quotas(queue, prefix).await,
-            [small, small, small, small, large]
-        );
-    }
-    upgrade(&node).await;
-    for (queue, prefix) in [(&node, "c"), (&remote, "d")] {
-        assert_eq!(
-            new_quotas(queue, prefix).await,
-            [large, large, large, small, large]
-        );
-    }
-    for old in ["a-job", "b-configured"] {
-        node.enqueue(old, &1).await.unwrap();
-        assert_eq!(node.inspect(old).await.unwrap().settings.max_bytes, small);
-    }
-    node.shutdown().await;
-}
-
-/// Sets a time limit in each kind of request, and returns the codes of the errors.
-async fn set_timeouts(queue: &Queue) -> [Option<Code>; 4] {
-    let job = queue.job("limited", &1).timeout(Duration::from_secs(1));
-    let name = Name::new("limited").unwrap();
-    let schedule = Schedule::new("0 0 1 1 *", name, job.clone().build().unwrap());
-    let mut settings = Settings::default();
-    settings.timeout_ms = 1_000;
-    let spec = PipelineSpec::from_yaml("stages: [{name: a, job: {timeout_ms: 1000}}]").unwrap();
-    let errors = [
-        job.enqueue().await.err(),
-        queue.set_schedule("limited", schedule).await.err(),
-        queue.configure("limited", settings).await.err(),
-        queue.put_pipeline("limited", spec).await.err(),
-    ];
-    errors.map(|error| Some(error?.code))
-}
-
-#[tokio::test]
-async fn a_time_limit_needs_level_2() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = at_level_1(&dir).await;
-    let remote = Queue::connect(&serve(&node).await).unwrap();
-    assert_eq!(set_timeouts(&remote).await, [Some(Code::LevelNotActive); 4]);
-    upgrade(&node).await;
-    assert_eq!(set_timeouts(&remote).await, [None; 4]);
-    node.shutdown().await;
-}
-
-/// Uses each feature of level 3 that a request can name, and returns the errors.
-async fn use_level_3(queue: &Queue) -> Vec<Option<Error>> {
-    let mut errors = Vec::new();
-    for yaml in [
-        "stages: [{name: a, publish: true}]",
-        "stages: [{name: a, kind: join, by: input}]",
-        "{edition: 2, stages: [{name: a, params: {crf: 23}}]}",
-    ] {
-        let spec = PipelineSpec::from_yaml(yaml).unwrap();
-        errors.push(queue.put_pipeline("new", spec).await.err());
-    }
-    let mut runs = [(); 3].map(|()| NewRun::new(vec![Item::default()]));
-    runs[0].params.insert("crf".into(), "28".into());
-    runs[1].from = Some(Name::new("a").unwrap());
-    runs[2].again = true;
-    for run in runs {
-        errors.push(queue.start_run("new", run).await.err());
-    }
-    errors.push(queue.clean_pipeline("new").await.err());
-    errors
-}
-
-/// The data of version 0.1.1 is at level 2. That of 0.1.0 skips this level, and must get its features too.
-#[tokio::test]
-async fn edition_2_needs_level_3() {
-    for version in ["0.1.1", "0.1.0"] {
+async fn the_first_request_after_a_start_with_old_data_has_the_present_features() {
+    for version in ["0.1.0", "0.1.1", "0.1.2"] {
         let dir = tempfile::tempdir().unwrap();
         let node = of_release(version, &dir).await;
-        let remote = Queue::connect(&serve(&node).await).unwrap();
-        let remedy = "level 3; update all nodes, and then run `quorate cluster upgrade`";
-        for error in use_level_3(&remote).await {
-            let error = error.unwrap();
-            assert_eq!(error.code, Code::LevelNotActive, "{error}");
-            assert!(error.detail.contains(remedy), "{error}");
-        }
-        let first = PipelineSpec::from_yaml("{edition: 1, stages: [{name: a}]}").unwrap();
-        remote.put_pipeline("new", first).await.unwrap();
+        node.enqueue("new", &1).await.unwrap();
+        assert_eq!(node.service().known_level(), 4, "{version}");
+        let settings = node.inspect("new").await.unwrap().settings;
+        assert_eq!(settings, Settings::default(), "{version}");
+        assert_eq!(settings.kept_dead_ms(), DEAD_RETENTION_MS, "{version}");
 
-        let (cluster, caller) = (node.administration().unwrap(), Principal::anonymous());
-        assert_eq!(cluster.upgrade(&caller, 3).await, Ok(3));
-        assert_eq!(use_level_3(&remote).await, vec![None; 7]);
-        assert_eq!(set_timeouts(&remote).await, [None; 4]);
+        let job = node.job("new", &1).timeout(Duration::from_secs(1));
+        job.enqueue().await.unwrap();
+        let spec = PipelineSpec::from_yaml("{edition: 2, stages: [{name: a, publish: true}]}");
+        node.put_pipeline("new", spec.unwrap()).await.unwrap();
+        assert_eq!(node.causes("new").await.unwrap().items, []);
         node.shutdown().await;
     }
 }
 
 #[tokio::test]
-async fn temporary_queues_need_level_3() {
+async fn the_queues_of_level_1_keep_their_quota() {
     let dir = tempfile::tempdir().unwrap();
-    let node = of_release("0.1.1", &dir).await;
-    let server = Container::in_front_of(node.service()).await;
-    let sidecar = server.sidecar().await;
-    for code in [json!("level_not_active"), json!(null)] {
-        for (path, body) in [
-            (
-                "/v1/queues/t/leases",
-                json!({"worker": "w", "temporary_ms": 1, "wait_ms": 10}),
-            ),
-            ("/v1/broadcasts/t", json!({"payload": 1})),
-            ("/v1/leases/wait", json!({"worker": "w", "queues": ["t"]})),
-        ] {
-            for container in [&server, &sidecar] {
-                assert_eq!(
-                    container.http().post(path, &body).await.json()["code"],
-                    code,
-                    "{path}"
-                );
-            }
-        }
-        let (cluster, caller) = (node.administration().unwrap(), Principal::anonymous());
-        assert_eq!(cluster.upgrade(&caller, 3).await, Ok(3));
-    }
+    let node = of_release("0.1.0", &dir).await;
+    let queues = node.queues().await.unwrap();
+    let quotas: Vec<u64> = queues
+        .iter()
+        .map(|queue| queue.settings.max_bytes)
+        .collect();
+    assert!(quotas.contains(&(256 << 20)), "{quotas:?}");
+    assert!(quotas.iter().all(|quota| *quota <= 256 << 20), "{quotas:?}");
     node.shutdown().await;
 }
 
@@ -242,29 +116,15 @@ async fn send_large_values(queue: &Queue) -> Vec<Option<Error>> {
 }
 
 #[tokio::test]
-async fn values_above_64_kib_need_level_2() {
+async fn the_data_of_level_1_accepts_values_above_64_kib() {
     let dir = tempfile::tempdir().unwrap();
-    let node = at_level_1(&dir).await;
+    let node = of_release("0.1.0", &dir).await;
     let queue = Queue::connect(&serve(&node).await).unwrap();
-    let (worker, half) = (double(&queue), "x".repeat(PAYLOAD_BYTES_MAX / 2));
-    for error in send_large_values(&queue).await {
-        let error = error.unwrap();
-        assert_eq!(error.code, Code::TooLarge);
-        assert!(
-            error.detail.contains("`quorate cluster upgrade`"),
-            "{error}"
-        );
-    }
-    let job = queue.enqueue("q", &half).await.unwrap();
-    let dead = queue.wait::<String>(job).await.unwrap_err().to_string();
-    assert!(
-        dead.contains("the result was rejected") && dead.contains("65536"),
-        "{dead}"
-    );
-
-    upgrade(&node).await;
     assert_eq!(send_large_values(&queue).await, vec![None; 6]);
-    queue.retry(job).await.unwrap();
+
+    let worker = double(&queue);
+    let half = "x".repeat(PAYLOAD_BYTES_MAX / 2);
+    let job = queue.enqueue("q", &half).await.unwrap();
     assert!(queue.wait(job).await == Ok(half.repeat(2)));
     worker.stop().await.unwrap();
     node.shutdown().await;

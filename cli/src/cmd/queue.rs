@@ -267,16 +267,11 @@ impl Set {
                 .confirm_loss(to, view, &settings, output)
                 .await?;
         }
-        // A retention of one day for all states counts as unset, so only the member of machine level 4 can select that day.
+        // A retention of one day for all states counts as unset, so only `dead_retention_ms` can select that day.
         if let Some(ms) = self.retention.retention_dead
             && settings.retention_ms == Retention::default()
         {
-            let mut exact = settings.clone();
-            exact.set_dead_retention_ms(ms);
-            match client.configure(&self.queue, exact).await {
-                Err(error) if error.code == Code::LevelNotActive => {}
-                result => return Ok(result?),
-            }
+            settings.set_dead_retention_ms(ms);
         }
         Ok(client.configure(&self.queue, settings).await?)
     }

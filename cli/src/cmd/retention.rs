@@ -73,7 +73,7 @@ impl RetentionOptions {
         new: &Settings,
         output: Output,
     ) -> Outcome {
-        let kept_ms = self.kept_dead_ms(queue, new);
+        let kept_ms = self.kept_dead_ms(new);
         if queue.held_dead == 0 || kept_ms >= queue.settings.kept_dead_ms() {
             return Ok(());
         }
@@ -100,11 +100,9 @@ impl RetentionOptions {
     }
 
     /// Returns how long a queue with dead jobs keeps them under the new settings.
-    fn kept_dead_ms(&self, queue: &QueueView, new: &Settings) -> u64 {
-        // Only machine level 4 has the default for dead jobs, and only it reports their removal.
-        let has_default = queue.dead_removed_at.is_some()
-            && new.dead_retention_ms.is_none()
-            && new.retention_ms == Retention::default();
+    fn kept_dead_ms(&self, new: &Settings) -> u64 {
+        let has_default =
+            new.dead_retention_ms.is_none() && new.retention_ms == Retention::default();
         let implied_ms = if has_default {
             DEAD_RETENTION_MS
         } else {

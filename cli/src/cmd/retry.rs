@@ -12,9 +12,9 @@ use crate::view::AffectedJobs;
 use clap::Args;
 use quorate_core::text::count;
 use quorate_work_queue::errors::Code;
-use quorate_work_queue::jobs::{JobFilter, Redrive, State};
+use quorate_work_queue::jobs::{Redrive, State};
 use quorate_work_queue::queues::{Name, QueueView};
-use quorate_work_queue::{Error, Queue, limits};
+use quorate_work_queue::{Error, Queue};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Args)]
@@ -178,18 +178,11 @@ impl RetryOptions {
         let queue = &self.queue;
         let view = client.inspect(queue).await?;
         let mut lines = Vec::new();
-        if jobs == 0 && view.counts.ready > 0 {
-            if view.is_dead_letter_queue {
-                let command = self.command(adviser, queue, &["--to-origin"]);
-                lines.push(format!(
-                    "{queue} is a dead-letter queue; {command} returns each job to the queue from which it came."
-                ));
-            } else if self.begins_with_moved_job(client).await? {
-                let command = self.command(adviser, queue, &["--state", "ready", "--to", "QUEUE"]);
-                lines.push(format!(
-                    "The jobs in a dead-letter queue are ready; {command} moves them."
-                ));
-            }
+        if jobs == 0 && view.counts.ready > 0 && view.is_dead_letter_queue {
+            let command = self.command(adviser, queue, &["--to-origin"]);
+            lines.push(format!(
+                "{queue} is a dead-letter queue; {command} returns each job to the queue from which it came."
+            ));
         }
         if let Some(letters) = &view.settings.dead_letter
             && view.counts.dead > view.held_dead
@@ -221,11 +214,8 @@ impl RetryOptions {
         target: &Name,
         output: Output,
     ) -> Outcome {
-        let mut origins = match self.origins(&to.queue, target).await {
-            Ok(origins) => origins,
-            Err(_) => self.sampled_origins(&to.queue).await.unwrap_or_default(),
-        };
-        origins.remove(target);
+        // A role may allow the retry, but not these requests.
+        let origins = self.origins(&to.queue, target).await.unwrap_or_default();
         if origins.is_empty() {
             return Ok(());
         }
@@ -266,25 +256,5 @@ impl RetryOptions {
             }
         }
         Ok(origins)
-    }
-
-    /// Like [`Self::origins`], for a cluster below machine level 4, which cannot count by origin. It reads one page of jobs.
-    async fn sampled_origins(&self, client: &Queue) -> Result<BTreeMap<Name, String>, Error> {
-        let mut filter = self.filter.filter();
-        filter.state.get_or_insert(State::Dead);
-        let text = filter.error_contains.take().unwrap_or_default();
-        let page = limits::PAGE_MAX as usize;
-        let jobs = client.jobs(&self.queue, filter, page).await?.into_iter();
-        let selected = jobs.filter(|job| job.error().contains(&*text));
-        let origins = selected.filter_map(|job| Some((job.origin?.queue, "some".to_owned())));
-        Ok(origins.collect())
-    }
-
-    /// Whether the first ready job came from another queue. Below machine level 4, only this shows a dead-letter queue.
-    async fn begins_with_moved_job(&self, client: &Queue) -> Result<bool, Error> {
-        let mut ready = JobFilter::default();
-        ready.state = Some(State::Ready);
-        let first = client.jobs(&self.queue, ready, 1).await?;
-        Ok(first.iter().any(|job| job.origin.is_some()))
     }
 }

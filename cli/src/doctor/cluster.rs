@@ -13,10 +13,6 @@ const CLUSTER: &str = "cluster";
 /// A member that lags behind the leader by at least this time is reported.
 const LAG_MS_MAX: u64 = 1_000;
 
-/// The effects of the machine level from which payloads are stored outside the memory.
-const VALUES_BENEFITS: &str = ". The new level moves payloads from the memory to the disks, so that a backlog can be larger than \
-    the memory. It also allows larger payloads and more idempotency keys. Existing queues keep their `max_bytes`";
-
 impl Report {
     /// Checks a cluster. `facts` contains what each member has reported about itself and its connections.
     pub(crate) fn cluster(&mut self, cluster: &GetResponse, facts: &[Facts]) {
@@ -248,13 +244,10 @@ impl Report {
                 )],
             );
         } else if cluster.level != 0 && common > cluster.level {
-            let mut problem = format!(
+            let problem = format!(
                 "all nodes know machine level {common}, but level {} is active",
                 cluster.level
             );
-            if (cluster.level + 1..=common).contains(&cluster.values_level) {
-                problem += VALUES_BENEFITS;
-            }
             self.advise(
                 "level",
                 CLUSTER,

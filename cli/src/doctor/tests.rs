@@ -229,22 +229,6 @@ fn the_room_the_memory_and_damaged_blocks_are_checked() {
 }
 
 #[test]
-fn only_a_cluster_with_payloads_in_memory_learns_that_an_upgrade_moves_them() {
-    for (level, values_level, mentions) in [(1, 2, 2), (1, 0, 0), (2, 2, 0)] {
-        let mut healthy = Healthy::new();
-        healthy.usage().state_bytes = 90;
-        (healthy.cluster.level, healthy.cluster.values_level) = (level, values_level);
-        for member in &mut healthy.cluster.members {
-            member.levels = Some(Levels { min: 1, max: 3 });
-        }
-        let mut report = Report::default();
-        report.cluster(&healthy.cluster, &healthy.facts);
-        let text = format!("{:?}", report.findings);
-        assert_eq!(text.matches("to the disks").count(), mentions, "{text}");
-    }
-}
-
-#[test]
 fn versions_levels_lag_and_votes_are_checked() {
     let newer = Some(Levels { min: 1, max: 2 });
     finds("leader of cluster", |it| it.cluster.leader = 0);

@@ -31,12 +31,6 @@ pub(crate) fn title(job: &JobView) -> String {
     }
 }
 
-/// Returns the number of attempts. Below machine level 4, only the history shows it.
-fn attempt_count(job: &JobView) -> u32 {
-    let last = job.attempts.last().map_or(0, |attempt| attempt.number);
-    job.attempt_count.max(last)
-}
-
 /// Returns the value of a field, or a reference to the lines below the fields.
 fn short_or_below(text: &str) -> &str {
     if is_short(text) { text } else { "(below)" }
@@ -115,7 +109,7 @@ impl Render for JobView {
 /// Adds the attempts and the last output to the fields of a job. They do not repeat `error`, which is among the fields.
 fn with_attempts(table: Table, job: &JobView, error: &str) -> Table {
     let stored = job.attempts.len();
-    let all = attempt_count(job);
+    let all = job.attempt_count;
     let shortened = (stored < all as usize)
         .then(|| format!("{all}, of which the shortened history has {stored}"));
     let table = table.field_if("attempts", shortened);
@@ -140,7 +134,7 @@ impl Item for JobView {
         Table::of(jobs)
             .column("JOB", |job| job.id)
             .column("STATE", |job| word(job.state))
-            .column(">TRIES", attempt_count)
+            .column(">TRIES", |job| job.attempt_count)
             .column(">AGE", |job| age(job.enqueued))
             .column("PROGRESS OR REASON", progress_or_reason)
             .fit(Fit::Error)

@@ -39,6 +39,8 @@ planted_bugs! {
         LeaseBasedReads,
         /// P13: the state hash includes the texts of errors, so that versions with different texts appear to have diverged.
         HashCoversTexts,
+        /// P13: a leader answers queries and renewals before it has activated its minimum machine level.
+        OutdatedStateRead,
     }
 }
 

@@ -116,7 +116,6 @@ impl<M: StateMachine> Node<M> {
             config_index: members.index.0,
             store: self.shared.store.clone().unwrap_or_default(),
             usage: self.usage(&status, &answers),
-            values_level: M::VALUES_LEVEL.unwrap_or(0).into(),
             replicas: peers
                 .stateful_set
                 .as_ref()

@@ -5,6 +5,7 @@ use super::driver::{Applied, DriverInput};
 use super::embedded::Embedding;
 use super::examine::Examiner;
 use super::mailbox::{Mailbox, Refused};
+use super::outdated::is_outdated;
 use super::peers::Peers;
 use super::requests::Delivery;
 use super::status::NodeStatus;
@@ -241,30 +242,6 @@ impl<M: StateMachine> Node<M> {
         self.shared.status.borrow().replica.level
     }
 
-    /// Returns the active machine level, including each activation that has ended before the call.
-    ///
-    /// # Errors
-    /// `no_quorum`, `deadline_exceeded` or `over_quota`.
-    pub async fn active_level(&self, timeout: Duration) -> Result<u16, Error> {
-        if self.applied_level() >= M::LEVEL {
-            return Ok(self.applied_level());
-        }
-        let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
-        let read = self.request(Request::ReadIndex, Duration::ZERO, timeout);
-        let Response::ReadIndex(index) = read.await? else {
-            return Err(unexpected_response());
-        };
-        let is_known = |it: &NodeStatus| it.replica.applied >= index && it.replica.level > 0;
-        let mut status = self.status();
-        let known = status.wait_for(|it| is_known(it) || it.has_ended());
-        match tokio::time::timeout_at(deadline, known).await {
-            Ok(Ok(status)) if is_known(&status) => Ok(status.replica.level),
-            _ => Err(Error::no_quorum(
-                "this node is behind the leader; retry the request, or use another node",
-            )),
-        }
-    }
-
     /// Returns the events that this node applies from now on. A receiver that is too slow misses events.
     pub fn events(&self) -> broadcast::Receiver<Arc<Applied<M::Event>>> {
         self.shared.events.subscribe()
@@ -302,18 +279,28 @@ impl<M: StateMachine> Node<M> {
     ) -> Result<Response<M>, Error> {
         let wait_end = Instant::now() + wait.min(TIMEOUT_MAX);
         let deadline = wait_end + timeout.min(TIMEOUT_MAX);
+        let is_for_machine = matches!(
+            request,
+            Request::Execute(_) | Request::Query(_) | Request::Renew(_)
+        );
         let mut unknown = None;
         loop {
             let wait = wait_end.saturating_duration_since(Instant::now());
-            let (node, leader) = {
+            let (node, leader, is_outdated) = {
                 let status = self.shared.status.borrow();
-                (status.node, status.replica.leader)
+                (
+                    status.node,
+                    status.replica.leader,
+                    is_outdated::<M>(&status),
+                )
             };
             let result = match leader {
                 Some(leader) if leader == node => {
                     self.shared.local.fetch_add(1, Ordering::Relaxed);
                     self.request_local(request.clone(), wait, deadline).await
                 }
+                // A leader of an earlier version would serve the request at the old level.
+                Some(_) if is_outdated && is_for_machine => Err(self.no_leader()),
                 Some(leader) => {
                     self.shared.forwarded.fetch_add(1, Ordering::Relaxed);
                     let (peers, request) = (&self.shared.peers, codec::encode(&request));

@@ -34,6 +34,7 @@ mod inspect;
 mod launch;
 mod load;
 mod mailbox;
+mod outdated;
 mod peers;
 mod repair;
 mod requests;

@@ -19,7 +19,7 @@ use crate::log::values::{Sizes, ValueFiles};
 use crate::log::{self, Disk as _, Identity, Log, MemDisk};
 use crate::machine::StateMachine;
 use crate::memory;
-use crate::replica::{Input, Member, Role};
+use crate::replica::{Input, LEVEL_FIRST, Member, Role};
 use crate::standalone::MEMORY_BYTES;
 use crate::tls::peer::PeerTls;
 use crate::types::{DiskId, NodeId};
@@ -287,6 +287,11 @@ impl Parts {
         shared.spawn(async move { watched.examiner.watch_clock().await });
         if config.is_embedded {
             shared.spawn(embedded::record_first_readiness(Arc::clone(&shared)));
+        }
+        if M::LEVEL_MIN > LEVEL_FIRST {
+            shared.spawn(Box::pin(super::outdated::reach_minimum(Node::internal(
+                &shared,
+            ))));
         }
         if let Some(scheduler) = self.scheduler {
             shared.spawn(scheduler.run(Node::internal(&shared)));

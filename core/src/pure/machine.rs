@@ -184,6 +184,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// and N-1 apply every entry in the same way.
     const LEVEL: u16;
 
+    /// The oldest machine level at which this build serves requests. It still applies the entries of older levels, but a leader
+    /// activates this one first, and a node refuses peers that do not support it. Versions that must run together, or to which a
+    /// cluster must be able to return, have to support it.
+    const LEVEL_MIN: u16 = 1;
+
     /// The machine level from which the replica activates the [`Values`] of the state, if its shell can store them. From that
     /// level on, it also stores idempotency keys in their compact form.
     const VALUES_LEVEL: Option<u16> = None;
@@ -239,13 +244,13 @@ pub trait StateMachine: Sized + Send + 'static {
     }
 
     /// Returns the command, if any, with which the leader responds to the use of its memory and disks. It may also remove other
-    /// data than [`StateMachine::release_memory`] does, and must exist at machine level `level`.
-    fn relieve(&self, time: LogTime, _level: u16, pressure: Pressure) -> Option<Self::Command> {
+    /// data than [`StateMachine::release_memory`] does.
+    fn relieve(&self, time: LogTime, pressure: Pressure) -> Option<Self::Command> {
         pressure.is_low().then(|| self.release_memory(time))?
     }
 
-    /// Returns the part of [`StateMachine::memory_bytes`] that goes away without an operator at this machine level.
-    fn transient_bytes(&self, _level: u16) -> u64 {
+    /// Returns the part of [`StateMachine::memory_bytes`] that goes away without an operator.
+    fn transient_bytes(&self) -> u64 {
         0
     }
 
@@ -421,8 +426,8 @@ pub trait StateMachine: Sized + Send + 'static {
         false
     }
 
-    /// Returns the checked command of a row at this machine level. Only the leader calls this.
-    fn command_of_row(_: &InboxRow, _level: u16) -> Result<Self::Command, Error> {
+    /// Returns the checked command of a row. Only the leader calls this.
+    fn command_of_row(_: &InboxRow) -> Result<Self::Command, Error> {
         Err(Error::unimplemented("a request through the database"))
     }
 

@@ -48,6 +48,8 @@ pub struct Config {
     /// The newest machine level of this replica, if it differs from that of the state machine. For tests of mixed
     /// versions.
     pub level: Option<u16>,
+    /// Like `level`, for the oldest machine level at which this replica serves requests.
+    pub level_min: Option<u16>,
     /// Whether a machine level is activated as soon as all members support it, without an operator.
     pub upgrade_automatically: bool,
 }
@@ -79,6 +81,7 @@ impl Config {
             snapshot_slice_bytes: 256 << 10,
             snapshot_pace: Duration::from_millis(4),
             level: None,
+            level_min: None,
             upgrade_automatically: false,
         }
     }

@@ -1,6 +1,6 @@
 //! A replica with either kind of log, as the shells drive it.
 
-use super::group::{Group, SpaceReport};
+use super::group::{Group, OUTDATED, SpaceReport};
 use super::input::Input;
 use super::output::{Output, Status};
 use super::replica::Replica;
@@ -94,17 +94,19 @@ impl<M: StateMachine> Engine<M> {
     /// Returns why a replica with this status is not ready or needs attention, or an empty text if it is healthy.
     pub fn reason(&self, status: &Status) -> &str {
         match self {
-            Self::Raft(_) => reason(status),
+            Self::Raft(replica) => reason(status, replica.group().is_outdated()),
             Self::Store(replica) => replica.reason(),
         }
     }
 }
 
-fn reason(status: &Status) -> &'static str {
+fn reason(status: &Status, is_outdated: bool) -> &'static str {
     if status.disk_stuck {
         "the disk is full or does not respond; the log has the reason"
     } else if !status.ready && status.leader.is_none() {
         "no leader: a majority of the nodes must run and reach each other"
+    } else if is_outdated {
+        OUTDATED
     } else if !status.ready {
         "catching up with the leader"
     } else if status.disk_nearly_full {
@@ -127,10 +129,11 @@ mod tests {
             disk_nearly_full: true,
             ..Status::default()
         };
-        assert!(reason(&status).starts_with("no leader"));
+        assert!(reason(&status, true).starts_with("no leader"));
         status.leader = Some(NodeId(1));
-        assert!(reason(&status).starts_with("catching up"));
+        assert_eq!(reason(&status, true), OUTDATED);
+        assert!(reason(&status, false).starts_with("catching up"));
         status.ready = true;
-        assert!(reason(&status).starts_with("the disk is nearly full"));
+        assert!(reason(&status, false).starts_with("the disk is nearly full"));
     }
 }

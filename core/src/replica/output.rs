@@ -47,6 +47,7 @@ pub struct SnapshotMeta {
     pub members: Members,
     /// The machine level of the contents, or zero if it was not recorded.
     pub level: u16,
+    /// The field that a later version adds, for tests.
     #[cfg(feature = "next-level")]
     pub added: crate::next_level::Added,
 }
@@ -83,7 +84,8 @@ pub struct Status {
     /// The active machine level; zero until it is known.
     pub level: u16,
     /// Whether the replica can serve requests. A leader must have applied an entry of its term. A follower must know the leader
-    /// and have applied the entries up to the commit index in that leader's first message.
+    /// and have applied the entries up to the commit index in that leader's first message. Neither is ready while its machine
+    /// level is below [`StateMachine::LEVEL_MIN`].
     pub ready: bool,
     /// Whether a write has been in progress for too long, for example because the disk is full.
     pub disk_stuck: bool,

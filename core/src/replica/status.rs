@@ -79,6 +79,8 @@ impl<M: StateMachine> Replica<M> {
         let caught_up = |(term, commit): (u64, u64)| {
             term == self.term() && commit.max(self.group.members.index.0) <= self.group.applied().0
         };
-        self.raw.raft.leader_id != 0 && self.catch_up_target.is_some_and(caught_up)
+        self.raw.raft.leader_id != 0
+            && self.catch_up_target.is_some_and(caught_up)
+            && !self.group.is_outdated()
     }
 }

@@ -33,9 +33,6 @@ pub struct GetResponse {
     /// What the data uses and what is left, as measured within the last seconds. Absent while the node starts.
     #[prost(message, optional, tag = "11")]
     pub usage: ::core::option::Option<Usage>,
-    /// The machine level from which payloads are stored outside the memory; 0 if the pattern has none.
-    #[prost(uint32, tag = "12")]
-    pub values_level: u32,
     /// The replicas of the StatefulSet in QUORATE_STATEFUL_SET. Absent if there is none, or if it cannot be read.
     #[prost(uint64, optional, tag = "13")]
     pub replicas: ::core::option::Option<u64>,
@@ -51,7 +48,7 @@ pub struct Usage {
     pub state_bytes: u64,
     #[prost(uint64, tag = "2")]
     pub state_bytes_max: u64,
-    /// The payloads, results, checkpoints and log tails outside the memory. Absent below `values_level`.
+    /// The payloads, results, checkpoints and log tails outside the memory. Absent for elections.
     #[prost(uint64, optional, tag = "3")]
     pub values_bytes: ::core::option::Option<u64>,
     /// Further bytes of them that the disks accept. Absent if no disk limits them, or if the leader does not respond.
@@ -131,7 +128,7 @@ pub struct NodeState {
     #[prost(uint64, tag = "8")]
     pub total_bytes: u64,
     /// The last log entry in its newest snapshot, the size of the file, and when it was written. 0 if it has none.
-    /// From `values_level` on, most of the state is in the files of values instead.
+    /// Most of the state of a work queue is in the files of values instead.
     #[prost(uint64, tag = "9")]
     pub snapshot_index: u64,
     #[prost(uint64, tag = "10")]

@@ -15,7 +15,7 @@ pub struct Identity {
     pub protocol_min: u32,
     #[prost(uint32, tag = "5")]
     pub protocol_max: u32,
-    /// The machine levels that the build knows. Two nodes need one in common here as well.
+    /// The machine levels at which the build serves. Two nodes need one in common here as well.
     #[prost(uint32, tag = "6")]
     pub machine_level_max: u32,
     #[prost(uint32, tag = "7")]

@@ -84,8 +84,7 @@ pub struct Settings {
     /// Maximum number of jobs that are not final.
     #[prost(uint64, optional, tag = "6")]
     pub max_jobs: ::core::option::Option<u64>,
-    /// Maximum payload bytes of jobs that are not final. The default is 2^53, so that only the disks limit them, or 256 MiB at
-    /// machine level 1.
+    /// Maximum payload bytes of jobs that are not final. The default is 2^53, so that only the disks limit them.
     #[prost(uint64, optional, tag = "7")]
     pub max_bytes: ::core::option::Option<u64>,
     /// How long jobs are stored in each final state.
@@ -131,11 +130,11 @@ pub struct Settings {
     /// If absent, no job gets a copy.
     #[prost(message, optional, tag = "24")]
     pub speculation: ::core::option::Option<Speculation>,
-    /// The time limit of an attempt, unless its job or stage has one. 0 means no limit. A limit needs machine level 2.
+    /// The time limit of an attempt, unless its job or stage has one. 0 means no limit.
     #[prost(uint64, optional, tag = "25")]
     pub timeout_ms: ::core::option::Option<u64>,
     /// How long dead jobs are stored, instead of `retention_dead_ms`. The default of 14 days counts as unset: it applies only
-    /// while all three retentions are one day, and is otherwise absent from responses. Needs machine level 4.
+    /// while all three retentions are one day, and is otherwise absent from responses.
     #[prost(uint64, optional, tag = "26")]
     pub dead_retention_ms: ::core::option::Option<u64>,
 }
@@ -220,7 +219,7 @@ pub struct Queue {
     /// For a temporary queue: the time without a request for work after which it is removed.
     #[prost(uint64, optional, tag = "10")]
     pub temporary_ms: ::core::option::Option<u64>,
-    /// When the next dead job is removed at the latest. This and the next two fields need machine level 4.
+    /// When the next dead job is removed at the latest.
     #[prost(uint64, optional, tag = "11")]
     pub dead_removed_at_ms: ::core::option::Option<u64>,
     /// Whether a queue names this one as its `dead_letter`.
@@ -319,7 +318,7 @@ pub struct Redrive {
     /// Only counts the jobs.
     #[prost(bool, tag = "8")]
     pub dry_run: bool,
-    /// See JobFilter. These four fields need machine level 4. A server before version 0.1.3 ignores them, so call FindJobs first.
+    /// See JobFilter.
     #[prost(string, optional, tag = "9")]
     pub cause: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "10")]
@@ -450,7 +449,6 @@ pub struct JobRules {
     #[prost(message, repeated, tag = "4")]
     pub depends_on: ::prost::alloc::vec::Vec<Dependency>,
     /// An attempt that takes this long fails with the error `timeout`. 0 means no limit. The queue's setting when absent.
-    /// Needs machine level 2.
     #[prost(uint64, optional, tag = "5")]
     pub timeout_ms: ::core::option::Option<u64>,
     /// How long `dedupe_key` applies. If absent, it applies while the job is stored.
@@ -654,7 +652,7 @@ pub struct Job {
     /// Those of "payload", "result" and "log_tail" that are empty here, because they are damaged and no member has a copy.
     #[prost(string, repeated, tag = "22")]
     pub lost_values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Why the job has failed last. This and the next two fields need machine level 4.
+    /// Why the job has failed last.
     #[prost(string, tag = "23")]
     pub last_error: ::prost::alloc::string::String,
     /// The number of attempts that have begun, including those that `attempts` lacks.
@@ -741,7 +739,7 @@ pub struct CancelJobsRequest {
     /// Continues an earlier request.
     #[prost(string, tag = "6")]
     pub page_token: ::prost::alloc::string::String,
-    /// See JobFilter. These four fields need machine level 4. A server before version 0.1.3 ignores them, so call FindJobs first.
+    /// See JobFilter.
     #[prost(string, optional, tag = "7")]
     pub error_contains: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "8")]
@@ -799,7 +797,7 @@ pub struct LeaseRequest {
     #[prost(message, repeated, tag = "8")]
     pub provides: ::prost::alloc::vec::Vec<Resource>,
     /// Creates the queue as a temporary one, or renews it. It is removed with its jobs after this time without a request
-    /// for work, from 1 to 86400000. Needs machine level 3. Check `Info.level` first: older servers ignore the field.
+    /// for work, from 1 to 86400000.
     #[prost(uint64, optional, tag = "9")]
     pub temporary_ms: ::core::option::Option<u64>,
 }
@@ -870,7 +868,7 @@ pub struct Lease {
     /// The time limit of this attempt, counted from the grant. The lease is then revoked.
     #[prost(uint64, optional, tag = "16")]
     pub timeout_ms: ::core::option::Option<u64>,
-    /// Whether the job is dead if this attempt fails. Always false before machine level 4.
+    /// Whether the job is dead if this attempt fails.
     #[prost(bool, tag = "17")]
     pub last_attempt: bool,
 }
@@ -988,7 +986,7 @@ pub struct CheckpointRequest {
     pub lease: u64,
     #[prost(fixed64, optional, tag = "2")]
     pub session: ::core::option::Option<u64>,
-    /// At most 512 KiB, or 64 KiB at machine level 1.
+    /// At most 512 KiB.
     #[prost(bytes = "bytes", tag = "3")]
     pub data: ::prost::bytes::Bytes,
     /// From 1 and growing within the lease, so that a delayed copy of an older checkpoint changes nothing.
@@ -1080,7 +1078,7 @@ pub struct WorkRequest {
     #[prost(message, optional, tag = "4")]
     pub settle: ::core::option::Option<WorkSettle>,
     /// The worker shuts down, and wants no more leases on this stream, whatever its credits. Those of a request that has begun
-    /// can still arrive. Servers before 0.1.3 ignore this.
+    /// can still arrive.
     #[prost(bool, tag = "5")]
     pub draining: bool,
 }
@@ -1567,10 +1565,10 @@ pub struct PipelineSpec {
     #[prost(uint64, optional, tag = "3")]
     pub retention_ms: ::core::option::Option<u64>,
     /// When a run completes, its jobs give up their files, and the next cleanup deletes those that only passed from one stage to
-    /// another. Needs machine level 2.
+    /// another.
     #[prost(bool, tag = "4")]
     pub free_intermediate_files: bool,
-    /// Selects the defaults. Edition 2 caches results and keeps directories, and needs machine level 3. Absent is 1.
+    /// Selects the defaults. Edition 2 caches results and keeps directories. Absent is 1.
     #[prost(uint32, optional, tag = "5")]
     pub edition: ::core::option::Option<u32>,
     /// In edition 2: how long a cached result is stored after its last use. Absent is 30 days.
@@ -1620,10 +1618,10 @@ pub struct Stage {
     /// Whether the stage passes on only the items that its jobs emit.
     #[prost(bool, tag = "14")]
     pub emits: bool,
-    /// Its items are results of the run even if other stages receive them. Needs machine level 3.
+    /// Its items are results of the run even if other stages receive them.
     #[prost(bool, tag = "15")]
     pub publish: bool,
-    /// Makes a join run one job for each group of items. Needs machine level 3.
+    /// Makes a join run one job for each group of items.
     #[prost(enumeration = "JoinBy", tag = "16")]
     pub by: i32,
     /// In edition 2: a script for `sh -eu`. It is stored as a `command`.
@@ -1640,7 +1638,7 @@ pub struct Stage {
     /// In edition 2: whether an unchanged job takes its stored result. By default, a stage with a command does.
     #[prost(bool, optional, tag = "21")]
     pub cache: ::core::option::Option<bool>,
-    /// The container image in which workers run the command. The cluster only stores it. Needs machine level 3.
+    /// The container image in which workers run the command. The cluster only stores it.
     #[prost(string, optional, tag = "22")]
     pub image: ::core::option::Option<::prost::alloc::string::String>,
     /// The limits of each job of a stage with an image.
@@ -1649,7 +1647,7 @@ pub struct Stage {
     /// In edition 2: a script for `bash -euo pipefail`. It is stored as a `command`.
     #[prost(string, optional, tag = "24")]
     pub bash: ::core::option::Option<::prost::alloc::string::String>,
-    /// In edition 2: input files have the modification time in the label `quorate.input_time`. Needs machine level 4.
+    /// In edition 2: input files have the modification time in the label `quorate.input_time`.
     #[prost(bool, tag = "25")]
     pub keep_times: bool,
 }
@@ -1839,7 +1837,7 @@ pub struct NewRun {
     /// W3C trace context for all jobs of the run.
     #[prost(string, optional, tag = "6")]
     pub traceparent: ::core::option::Option<::prost::alloc::string::String>,
-    /// Overrides parameters, in each stage that declares them. This field and the next two need machine level 3.
+    /// Overrides parameters, in each stage that declares them.
     #[prost(message, repeated, tag = "7")]
     pub params: ::prost::alloc::vec::Vec<Param>,
     /// This stage and the later ones take no results from the cache.
@@ -1848,7 +1846,7 @@ pub struct NewRun {
     /// A completed run with the same key gives it to a new run, instead of being returned.
     #[prost(bool, tag = "9")]
     pub again: bool,
-    /// The client's list of the files that the run does not need in the blob store. Needs machine level 4.
+    /// The client's list of the files that the run does not need in the blob store.
     #[prost(message, optional, tag = "10")]
     pub absent_files: ::core::option::Option<Blob>,
 }
@@ -2007,7 +2005,7 @@ pub struct Run {
     /// When a client last resumed it, or asked for it again by its key.
     #[prost(uint64, optional, tag = "13")]
     pub requested_ms: ::core::option::Option<u64>,
-    /// The hash of its input. It is absent at machine level 1.
+    /// The hash of its input. A run that version 0.1.0 has started has none.
     #[prost(fixed64, optional, tag = "14")]
     pub fingerprint: ::core::option::Option<u64>,
     /// The parameters that it overrides.
@@ -2768,7 +2766,6 @@ pub enum CacheAction {
     /// Nothing, because the worker does not know the digest of its image.
     Unpinned = 4,
     /// The worker has derived the completion from the entry of the key, whose files are gone. It counts as a use of that entry.
-    /// Needs machine level 4.
     Restore = 5,
 }
 impl CacheAction {
@@ -3178,7 +3175,7 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ResumeQueue"));
             self.inner.unary(req, path, codec).await
         }
-        /// Pauses a queue, and records that it has moved to another cluster, until ResumeQueue is called. Needs machine level 4.
+        /// Pauses a queue, and records that it has moved to another cluster, until ResumeQueue is called.
         pub async fn mark_moved(
             &mut self,
             request: impl tonic::IntoRequest<super::MarkMovedRequest>,
@@ -3323,7 +3320,7 @@ pub mod queues_client {
             self.inner.streaming(req, path, codec).await
         }
         /// Adds a copy of a job to each temporary queue that is called `name` or `name.SUFFIX`, where SUFFIX has no dot,
-        /// and returns their number. Skips full queues, and creates none. Needs machine level 3.
+        /// and returns their number. Skips full queues, and creates none.
         pub async fn broadcast(
             &mut self,
             request: impl tonic::IntoRequest<super::BroadcastRequest>,
@@ -3368,7 +3365,6 @@ pub mod queues_client {
             self.inner.unary(req, path, codec).await
         }
         /// Returns those of several queues in which a worker would get a job now, and waits for one if `wait_ms` is set.
-        /// Needs machine level 3.
         pub async fn wait_for_work(
             &mut self,
             request: impl tonic::IntoRequest<super::WaitForWorkRequest>,
@@ -3712,7 +3708,7 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListJobs"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lists the jobs of a queue that match a filter. One call searches for up to three seconds. Needs machine level 4.
+        /// Lists the jobs of a queue that match a filter. One call searches for up to three seconds.
         pub async fn find_jobs(
             &mut self,
             request: impl tonic::IntoRequest<super::FindJobsRequest>,
@@ -3737,7 +3733,7 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "FindJobs"));
             self.inner.unary(req, path, codec).await
         }
-        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause. Needs machine level 4.
+        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause.
         pub async fn list_causes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCausesRequest>,
@@ -3785,7 +3781,7 @@ pub mod queues_client {
             self.inner.unary(req, path, codec).await
         }
         /// Cancels up to 1,000 jobs of a queue in one step, each like CancelJob, and returns their number. Skips those that are
-        /// completed, removed or in another queue. Needs machine level 3.
+        /// completed, removed or in another queue.
         pub async fn cancel_listed(
             &mut self,
             request: impl tonic::IntoRequest<super::CancelListedRequest>,
@@ -4669,7 +4665,7 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::ResumeQueueRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
-        /// Pauses a queue, and records that it has moved to another cluster, until ResumeQueue is called. Needs machine level 4.
+        /// Pauses a queue, and records that it has moved to another cluster, until ResumeQueue is called.
         async fn mark_moved(
             &self,
             request: tonic::Request<super::MarkMovedRequest>,
@@ -4713,7 +4709,7 @@ pub mod queues_server {
             tonic::Status,
         >;
         /// Adds a copy of a job to each temporary queue that is called `name` or `name.SUFFIX`, where SUFFIX has no dot,
-        /// and returns their number. Skips full queues, and creates none. Needs machine level 3.
+        /// and returns their number. Skips full queues, and creates none.
         async fn broadcast(
             &self,
             request: tonic::Request<super::BroadcastRequest>,
@@ -4724,7 +4720,6 @@ pub mod queues_server {
             request: tonic::Request<super::LeaseRequest>,
         ) -> std::result::Result<tonic::Response<super::LeaseResponse>, tonic::Status>;
         /// Returns those of several queues in which a worker would get a job now, and waits for one if `wait_ms` is set.
-        /// Needs machine level 3.
         async fn wait_for_work(
             &self,
             request: tonic::Request<super::WaitForWorkRequest>,
@@ -4816,7 +4811,7 @@ pub mod queues_server {
             tonic::Response<super::ListJobsResponse>,
             tonic::Status,
         >;
-        /// Lists the jobs of a queue that match a filter. One call searches for up to three seconds. Needs machine level 4.
+        /// Lists the jobs of a queue that match a filter. One call searches for up to three seconds.
         async fn find_jobs(
             &self,
             request: tonic::Request<super::FindJobsRequest>,
@@ -4824,7 +4819,7 @@ pub mod queues_server {
             tonic::Response<super::ListJobsResponse>,
             tonic::Status,
         >;
-        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause. Needs machine level 4.
+        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause.
         async fn list_causes(
             &self,
             request: tonic::Request<super::ListCausesRequest>,
@@ -4838,7 +4833,7 @@ pub mod queues_server {
             request: tonic::Request<super::CancelJobRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Cancels up to 1,000 jobs of a queue in one step, each like CancelJob, and returns their number. Skips those that are
-        /// completed, removed or in another queue. Needs machine level 3.
+        /// completed, removed or in another queue.
         async fn cancel_listed(
             &self,
             request: tonic::Request<super::CancelListedRequest>,

@@ -62,10 +62,7 @@ pub(super) fn inbox(input: &[u8]) -> String {
         options: columns.next(),
         ..InboxRow::default()
     };
-    outcome(QueueStateMachine::command_of_row(
-        &row,
-        QueueStateMachine::LEVEL,
-    ))
+    outcome(QueueStateMachine::command_of_row(&row))
 }
 
 /// A snapshot in a database, and its parts.

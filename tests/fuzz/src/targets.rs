@@ -209,7 +209,7 @@ pub const TARGETS: &[Target] = &[
                 },
                 QueueCommand::Configure {
                     queue: queue.clone(),
-                    settings: Settings::default().at_level(1).into(),
+                    settings: Settings::default().into(),
                 },
                 QueueCommand::PutSchedule {
                     name: queue.clone(),

@@ -30,6 +30,7 @@ fn known(pattern: Pattern) -> Vec<Known> {
         .chain(except(&[], PodsBug::ALL));
     match pattern {
         Pattern::Queue => bugs
+            .chain(except(&[], &[core::Bug::OutdatedStateRead]))
             .chain(except(&[], value::Bug::ALL))
             .chain(except(&[], value::AdoptionBug::ALL))
             .chain(except(
@@ -42,7 +43,10 @@ fn known(pattern: Pattern) -> Vec<Known> {
             ))
             .collect(),
         Pattern::Election => bugs
-            .chain(except(&[core::Bug::HashCoversTexts], core::Bug::ALL))
+            .chain(except(
+                &[core::Bug::HashCoversTexts, core::Bug::OutdatedStateRead],
+                core::Bug::ALL,
+            ))
             .chain(except(
                 &[election::Bug::LeftForGoodForgotten],
                 election::Bug::ALL,

@@ -98,7 +98,7 @@ impl Workload for Queue {
     }
 
     fn on_row(ledger: &mut Ledger, row: &InboxRow) {
-        if let Ok(command) = QueueStateMachine::command_of_row(row, QueueStateMachine::LEVEL) {
+        if let Ok(command) = QueueStateMachine::command_of_row(row) {
             ledger.contents.sent(&command);
         }
     }
@@ -183,7 +183,7 @@ impl Marked for Queue {
     }
 
     fn configure(marked: Name, added: Added) -> Command {
-        let mut settings = Settings::default().at_level(1);
+        let mut settings = Settings::default();
         settings.added = added;
         Command::Configure {
             queue: marked,

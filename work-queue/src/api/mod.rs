@@ -18,7 +18,7 @@ mod poll;
 pub(crate) use dashboard::{DEAD_JOBS, DEAD_LETTERS, dead_letters, deletion, worker_page};
 
 use crate::blobs::Blobs;
-use crate::machine::{Command, Query, QueueView, Reply, limits};
+use crate::machine::{Command, Query, QueueView, Reply};
 use crate::service::{QueueService, RequestContext};
 use authorized::Authorized;
 use elements::{ELEMENT_BYTES, Elements as _};
@@ -78,16 +78,12 @@ impl Api {
         self
     }
 
-    /// Applies the `Idempotency-Key-Ttl` of a request to its key. That changes the hash of the request, so the key keeps its hour
-    /// while a retry may reach a node of version 0.1.0.
-    fn apply_key_ttl(&self, caller: &mut RequestContext, headers: &HeaderMap) -> Result<(), Error> {
+    /// Applies the `Idempotency-Key-Ttl` of a request to its key.
+    fn apply_key_ttl(caller: &mut RequestContext, headers: &HeaderMap) -> Result<(), Error> {
         if let Some(key @ OpKey::Idempotency { .. }) = &mut caller.key
             && let Some(text) = header(headers, IDEMPOTENCY_KEY_TTL)?
         {
-            let seconds = key::ttl_seconds(text)?;
-            if self.service.known_level() >= limits::DISK_LEVEL {
-                *key = key.clone().needed_for(seconds);
-            }
+            *key = key.clone().needed_for(key::ttl_seconds(text)?);
         }
         Ok(())
     }

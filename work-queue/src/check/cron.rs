@@ -37,7 +37,8 @@ fn fields(cron: &str) -> impl Iterator<Item = (&'static Field, &str)> {
 }
 
 /// Returns the expression with an end for each step that has only a start, as `0-59/5` for `0/5`. Returns `None` if there is no
-/// such step. The log contains this form, because a leader of version 0.1.0 cannot compute the ticks of the other.
+/// such step. The log contains this form, because the parser of the calendar rejects the other. Its lenient mode would count Sunday
+/// into `MON/2`, and a leader of version 0.1.3 does not use that mode.
 pub(super) fn with_closed_ranges(cron: &str) -> Option<String> {
     let mut is_changed = false;
     let closed = Vec::from_iter(fields(cron).map(|(field, text)| {

@@ -84,7 +84,7 @@ pub(super) fn optional(field: &str, value: Option<&Arc<str>>) -> Result<(), Erro
     value.map_or(Ok(()), |value| text(field, value))
 }
 
-/// Checks the size of a payload, a result or a checkpoint against the limit of the newest machine level.
+/// Checks the size of a payload, a result or a checkpoint.
 pub(super) fn bytes(field: &str, len: usize) -> Result<(), Error> {
     let max = limits::INLINE_BYTES_MAX;
     ensure!(

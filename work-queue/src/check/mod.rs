@@ -12,7 +12,6 @@ mod filter;
 #[doc(hidden)]
 pub mod image;
 mod job;
-mod level;
 mod pipeline;
 #[cfg(feature = "pipeline-files")]
 mod pipeline_file;
@@ -25,7 +24,6 @@ pub use field::within;
 pub(crate) use field::{blob, range, text};
 pub(crate) use filter::redrive;
 pub(crate) use job::new_job;
-pub use level::{at_level, depends_on_level, feature_at_level};
 pub(crate) use pipeline::items;
 pub use resources::resources;
 
@@ -194,11 +192,11 @@ pub(crate) fn lease_ms(lease_ms: u64) -> Result<(), Error> {
     range("lease_ms", lease_ms, limits::LEASE_MS)
 }
 
-/// Checks a settlement against the limits of a machine level, and truncates its texts.
-pub(crate) fn settlement(settlement: &mut Settlement, level: u16) -> Result<(), Error> {
+/// Checks a settlement, and truncates its texts.
+pub(crate) fn settlement(settlement: &mut Settlement) -> Result<(), Error> {
     match settlement {
         Settlement::Complete(done) => {
-            level::bytes("result", done.result.len(), level)?;
+            field::bytes("result", done.result.len())?;
             blobs("outputs", &done.outputs)?;
             done.handover.take_if(|it| **it == Handover::default());
             if let Some(Handover { routes, .. }) = done.handover.as_deref() {

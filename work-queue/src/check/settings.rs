@@ -6,7 +6,7 @@ use crate::machine::Settings;
 use crate::machine::limits::{ATTEMPTS_MAX, DELAY_MS_MAX, LIMIT_MAX, RATE_MIN, RETENTION_MS};
 use quorate_core::error::Error;
 
-/// Also removes a `dead_retention_ms` that counts as unset, so that the settings work at each machine level.
+/// Also removes a `dead_retention_ms` that counts as unset.
 pub(super) fn settings(settings: &mut Settings) -> Result<(), Error> {
     settings.dead_retention_ms = settings.own_dead_retention_ms();
     if let Some(ms) = settings.dead_retention_ms {
@@ -31,9 +31,7 @@ pub(super) fn settings(settings: &mut Settings) -> Result<(), Error> {
     }
     // The minimum is 1 and not 0. To stop a queue, pause it.
     range("max_jobs", settings.max_jobs, 1..=COUNT_MAX)?;
-    if settings.max_bytes != Settings::MAX_BYTES_UNSET {
-        range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)?;
-    }
+    range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)?;
     positive("max_jobs_per_key", settings.max_jobs_per_key, COUNT_MAX)?;
     positive("max_bytes_per_key", settings.max_bytes_per_key, COUNT_MAX)?;
     let (concurrency, of_key) = (settings.concurrency, settings.rate.per_key);

@@ -9,9 +9,7 @@ mod call;
 mod enqueue;
 
 use crate::check;
-use crate::machine::{
-    Answer, Command, JobId, LeaseRequest, Query, Renewal, Renewed, Reply, limits,
-};
+use crate::machine::{Answer, Command, Query, Renewal, Renewed, Reply};
 use crate::service::{
     ClusterInfo, QueueService, RequestContext, is_idempotent, is_numbered, numbered,
 };
@@ -27,7 +25,7 @@ use quorate_core::types::Name;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 use tonic::{Request, Status};
 
@@ -71,10 +69,8 @@ pub struct Client {
     servers: Arc<Servers>,
     numbers: Arc<SequenceNumbers>,
     enqueues: EnqueueStream,
-    /// The machine level that a server has reported last. It is not the highest one, because a restore can lower the level.
+    /// The machine level that a server has reported last. A sidecar passes it on to its clients.
     level: Arc<AtomicU16>,
-    /// Whether a server has shown that it knows temporary queues. The level does not, because an old sidecar passes it on.
-    has_temporary: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -87,7 +83,6 @@ impl Client {
             servers,
             numbers: Arc::default(),
             level: Arc::default(),
-            has_temporary: Arc::default(),
         })
     }
 
@@ -96,52 +91,6 @@ impl Client {
         let call = |mut grpc: Grpc, requests| async move { grpc.work(requests).await };
         let server = self.servers.current();
         self.servers.stream(server, OPEN_MAX, call).await
-    }
-
-    /// Fails unless the cluster has temporary queues. A server of an earlier version would ignore `temporary_ms`, and create an
-    /// ordinary queue.
-    async fn check_temporary(
-        &self,
-        caller: &RequestContext,
-        request: &LeaseRequest,
-    ) -> Result<(), Error> {
-        let probe = Query::WaitForWork {
-            queues: vec![request.queue.clone()],
-            worker: request.worker.clone(),
-            session: None,
-            provides: Default::default(),
-            wait_ms: 0,
-        };
-        match self.query(caller, probe).await {
-            Ok(_) => self.has_temporary.store(true, Ordering::Relaxed),
-            Err(error) if matches!(error.code, Code::Unimplemented | Code::LevelNotActive) => {
-                return check::feature_at_level("temporary_ms", limits::TEMPORARY_LEVEL, 0);
-            }
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-
-    /// Fails unless the server and its cluster know the members of machine level 4. One of an earlier version would ignore them,
-    /// and so redrive more jobs than were selected, or store a stage without its setting.
-    async fn check_outage_level(
-        &self,
-        caller: &RequestContext,
-        queue: &Name,
-        feature: &str,
-    ) -> Result<(), Error> {
-        let probe = Query::Causes {
-            queue: queue.clone(),
-            // No job follows this one.
-            after: Some(JobId(u64::MAX - 1)),
-        };
-        match self.query(caller, probe).await {
-            Err(error) if matches!(error.code, Code::Unimplemented | Code::LevelNotActive) => {
-                check::feature_at_level(feature, limits::OUTAGE_LEVEL, 0)
-            }
-            Err(error) if error.code != Code::NotFound => Err(error),
-            _ => Ok(()),
-        }
     }
 
     async fn send(
@@ -192,26 +141,6 @@ impl QueueService for Client {
         // The command is checked here too, because a message that is too large for gRPC would break the stream that all enqueues
         // share.
         check::command(&mut command)?;
-        if let Command::Settle {
-            then: Some(request),
-            ..
-        } = &command
-            && request.temporary_ms.is_some()
-            && !self.has_temporary.load(Ordering::Relaxed)
-        {
-            Box::pin(self.check_temporary(caller, request)).await?;
-        }
-        if let Command::Redrive { queue, .. } | Command::Configure { queue, .. } = &command
-            && let Some((limits::OUTAGE_LEVEL, feature)) = command.needed_level()
-        {
-            Box::pin(self.check_outage_level(caller, queue, feature)).await?;
-        }
-        if let Command::PutPipeline { spec, .. } = &command
-            && let Some(stage) = spec.stages.iter().find(|stage| stage.keep_times)
-            && let Some(queue) = &stage.queue
-        {
-            Box::pin(self.check_outage_level(caller, queue, "keep_times")).await?;
-        }
         if caller.key.is_some() || !is_numbered(&command) {
             let key = caller.key.clone();
             let policy = if key.is_some() || is_idempotent(&command) {
@@ -291,8 +220,6 @@ impl QueueService for Client {
             let info = message_of(grpc.get_info(request).await)?;
             let level = info.level.try_into().unwrap_or_default();
             self.level.store(level, Ordering::Relaxed);
-            self.has_temporary
-                .fetch_and(level >= limits::TEMPORARY_LEVEL, Ordering::Relaxed);
             Wire::from_pb(info)
         };
         self.servers

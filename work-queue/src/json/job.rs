@@ -117,7 +117,6 @@ macro_rules! jobs {
             #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 1000))]
             max_attempts: Option<u32>,
             /// An attempt that takes this long fails with the error `timeout`; 0 means no limit. Defaults to the queue's setting.
-            /// Needs machine level 2.
             #[serde(default, deserialize_with = "integer")]
             #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
             timeout_ms: Option<u64>,

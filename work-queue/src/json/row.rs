@@ -9,8 +9,8 @@ use quorate_core::machine::InboxRow;
 use quorate_core::types::Name;
 use serde_json::value::RawValue;
 
-/// Returns the checked command of a row at this machine level.
-pub(crate) fn command_of_row(row: &InboxRow, level: u16) -> Result<Command, Error> {
+/// Returns the checked command of a row.
+pub(crate) fn command_of_row(row: &InboxRow) -> Result<Command, Error> {
     let invalid =
         |field: &str, error: &dyn std::fmt::Display| Error::invalid(format!("{field}: {error}"));
     let queue = Name::new(&row.queue).map_err(|error| invalid("queue", &error))?;
@@ -37,15 +37,12 @@ pub(crate) fn command_of_row(row: &InboxRow, level: u16) -> Result<Command, Erro
     let jobs = vec![options.with_payload(payload)?];
     let mut command = Command::Enqueue { queue, jobs };
     check::command(&mut command)?;
-    check::at_level(&mut command, level)?;
     Ok(command)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::QueueStateMachine;
-    use quorate_core::machine::StateMachine as _;
 
     fn command(options: &str) -> Result<Command, Error> {
         let row = InboxRow {
@@ -54,7 +51,7 @@ mod tests {
             options: Some(options.to_owned()),
             ..InboxRow::default()
         };
-        command_of_row(&row, QueueStateMachine::LEVEL)
+        command_of_row(&row)
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! [`QueueStateMachine`] is the queue as a function of the log. [`QueueLeaderState`] is the state that only its leader has.
 //! `state` contains the tables and the functions through which jobs change. `jobs`, `queues`, `workers` and `pipelines` execute
 //! the commands, and `advance` applies the passage of time. `queries` answers queries, and `space` frees memory and files.
+//! `replay` has all that the entries of old machine levels do differently.
 //!
 //! These invariants are asserted in release builds too:
 //!
@@ -16,7 +17,6 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod advance;
-mod earlier_levels;
 mod jobs;
 mod leader_state;
 #[cfg(feature = "next-level")]
@@ -25,6 +25,7 @@ mod pipelines;
 pub mod planted;
 mod queries;
 mod queues;
+mod replay;
 mod space;
 mod state;
 #[cfg(test)]
@@ -73,28 +74,18 @@ impl StateMachine for QueueStateMachine {
 
     const NAME: &'static str = "work-queue";
     const LEVEL: u16 = 4;
-    const VALUES_LEVEL: Option<u16> = Some(limits::DISK_LEVEL);
-    const ADOPTION_LEVEL: Option<u16> = Some(limits::ADOPTION_LEVEL);
+    const LEVEL_MIN: u16 = 4;
+    const VALUES_LEVEL: Option<u16> = Some(replay::VALUES_LEVEL);
+    const ADOPTION_LEVEL: Option<u16> = Some(replay::ADOPTION_LEVEL);
 
+    #[cfg(feature = "next-level")]
     fn command_level(command: &Command) -> u16 {
-        let level = command.needed_level().map_or(1, |(level, _)| level);
-        #[cfg(feature = "next-level")]
-        let level = level.max(next_level::command_level(command));
-        level
-    }
-
-    fn query_level(query: &Query) -> u16 {
-        match query {
-            Query::CacheEntry { .. } => limits::CACHE_LEVEL,
-            Query::WaitForWork { .. } => limits::TEMPORARY_LEVEL,
-            _ if query.is_search() => limits::OUTAGE_LEVEL,
-            _ => 1,
-        }
+        next_level::command_level(command)
     }
 
     #[cfg(any(feature = "postgres-log", feature = "server"))]
-    fn command_of_row(row: &quorate_core::machine::InboxRow, level: u16) -> Result<Command, Error> {
-        crate::json::row::command_of_row(row, level)
+    fn command_of_row(row: &quorate_core::machine::InboxRow) -> Result<Command, Error> {
+        crate::json::row::command_of_row(row)
     }
 
     /// A worker that has received the response to a numbered heartbeat relies on no copy of it arriving later (see
@@ -123,8 +114,8 @@ impl StateMachine for QueueStateMachine {
         self.memory + others + rows as u64 + table
     }
 
-    fn transient_bytes(&self, level: u16) -> u64 {
-        self.transient_memory(level)
+    fn transient_bytes(&self) -> u64 {
+        self.footprint.transient
     }
 
     fn reserved_bytes(&self) -> u64 {
@@ -139,8 +130,8 @@ impl StateMachine for QueueStateMachine {
         self.shortage = shortage;
     }
 
-    fn relieve(&self, time: LogTime, level: u16, pressure: Pressure) -> Option<Command> {
-        self.next_relief(time, level, pressure)
+    fn relieve(&self, time: LogTime, pressure: Pressure) -> Option<Command> {
+        self.next_relief(time, pressure)
     }
 
     fn strip_new_work(command: &mut Command) {
@@ -159,11 +150,6 @@ impl StateMachine for QueueStateMachine {
         {
             *next = time.saturating_add_ms(schedule::RETRY_MS);
         }
-    }
-
-    fn release_memory(&self, time: LogTime) -> Option<Command> {
-        self.next_eviction(time)
-            .or_else(|| self.cache.next_eviction())
     }
 
     fn new() -> Self {
@@ -197,16 +183,13 @@ impl StateMachine for QueueStateMachine {
         &self,
         leader: &QueueLeaderState,
         now: LogTime,
-        level: u16,
+        _level: u16,
         query: Query,
     ) -> Result<Answer, Error> {
-        let mut answer = self.answer(leader, now, query)?;
-        if level < limits::OUTAGE_LEVEL {
-            earlier_levels::downgrade(&mut answer);
-        }
+        let answer = self.answer(leader, now, query);
         #[cfg(feature = "next-level")]
-        next_level::complete(&mut answer, level);
-        Ok(answer)
+        let answer = answer.map(|answer| next_level::complete(answer, _level));
+        answer
     }
 
     fn wait_key(&self, command: &Command) -> Option<WaitKey> {

@@ -16,10 +16,11 @@ pub(super) fn command_level(command: &Command) -> u16 {
 }
 
 /// Adds a field to a response.
-pub(super) fn complete(answer: &mut Answer, level: u16) {
-    if let Answer::Queue(queue) = answer
+pub(super) fn complete(mut answer: Answer, level: u16) -> Answer {
+    if let Answer::Queue(queue) = &mut answer
         && next_level::extends_answers(level)
     {
         queue.settings.added.0 += 1;
     }
+    answer
 }

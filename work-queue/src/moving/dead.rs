@@ -16,11 +16,8 @@ pub fn dead_jobs_advice(queue: &str, from: &str) -> String {
     )
 }
 
-/// Returns the warnings about the dead jobs of a queue. A source below machine level 4 has no `causes`.
-pub(super) fn warnings(queue: &QueueView, causes: Option<&Causes>, from: &str) -> Vec<String> {
-    if queue.held_dead == 0 {
-        return Vec::new();
-    }
+/// Returns the warnings about a queue that has dead jobs.
+pub(super) fn warnings(queue: &QueueView, causes: &Causes, from: &str) -> Vec<String> {
     let deletion = if let Some(at) = queue.dead_removed_at {
         let at = UNIX_EPOCH + Duration::from_millis(at.0);
         format!("the first by {}", humantime::format_rfc3339_seconds(at))
@@ -33,9 +30,7 @@ pub(super) fn warnings(queue: &QueueView, causes: Option<&Causes>, from: &str) -
         count(queue.held_dead, "dead job"),
         dead_jobs_advice(queue.name.as_str(), from)
     )];
-    if let Some(causes) = causes {
-        warnings.extend(of_causes(queue, causes, from));
-    }
+    warnings.extend(of_causes(queue, causes, from));
     warnings
 }
 

@@ -5,7 +5,7 @@
 
 use super::job::JobCopy;
 use super::page::{is_cancelled, is_pause};
-use super::{Bug, Cluster, IN_FLIGHT_MAX};
+use super::{Bug, Cluster};
 use crate::machine::{Blob, Command, JobId, JobView, NewJob, Reply, State, unexpected_reply};
 use crate::queue::jobs::{Enqueued, split};
 use crate::service::RequestContext;
@@ -14,6 +14,9 @@ use quorate_core::error::Error;
 use quorate_core::key::idempotency_key;
 use quorate_core::planted::is_active;
 use quorate_core::types::{Name, Principal};
+
+/// The number of requests for single jobs that are in flight.
+const IN_FLIGHT_MAX: usize = 200;
 
 /// A job of the source whose work the target has taken over.
 #[derive(Clone, Copy, Debug)]

@@ -2,9 +2,8 @@
 //!
 //! The source is paused, and marked as moved. Each step lists its oldest waiting jobs, enqueues their copies in the target, and then cancels exactly
 //! those jobs. A move stores nothing of its own: after a crash, the next one lists the same jobs, and the target recognizes their
-//! copies for an hour. It needs only requests that version 0.1.1 has.
+//! copies for an hour.
 
-mod cancel;
 mod dead;
 mod delivery;
 mod files;
@@ -22,9 +21,8 @@ pub use plan::Plan;
 
 use crate::blobs::Blobs;
 use crate::check::within;
-use crate::machine::{Concurrency, JobId, JobView, QueueView, limits};
+use crate::machine::{Command, Concurrency, JobId, JobView, QueueView, limits};
 use crate::queue::Queue;
-use cancel::Canceller;
 use delivery::{Arrival, Delivery};
 use files::FileCopier;
 use job::JobCopy;
@@ -39,8 +37,6 @@ use tokio::time::Instant;
 const RECOGNIZED: Duration = Duration::from_secs(3_600);
 /// The interruption after which a move warns of repeated jobs. The margin covers the time until its first page.
 pub const LATE: Duration = RECOGNIZED.saturating_sub(Duration::from_secs(300));
-/// The number of requests for single jobs that are in flight.
-const IN_FLIGHT_MAX: usize = 200;
 /// The number of jobs with their own dedupe key in one step. Each takes a round trip.
 const KEYED_MAX: usize = 100;
 /// A search for obstacles is repeated after this multiple of its duration, because a large cluster has much to search.
@@ -103,14 +99,6 @@ fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
-/// Returns `None` if the cluster, or a server on the way to it, is too old for the request.
-fn supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(error) if matches!(error.code, Code::Unimplemented | Code::LevelNotActive) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 /// What a move has done.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Totals {
@@ -151,7 +139,6 @@ pub struct Move {
     source_id: String,
     delivery: Delivery,
     files: FileCopier,
-    canceller: Canceller,
     /// The jobs that have arrived in the target, and are not cancelled yet.
     arrived: Vec<Arrival>,
     /// The size of the next page. It shrinks while the target is full.
@@ -270,8 +257,14 @@ impl Move {
             };
             client.cancel_jobs(self.queue.as_str(), range).await?;
         }
-        let jobs = Vec::from_iter(self.arrived.iter().map(|job| job.id));
-        self.source.named(self.canceller.cancel(&jobs).await)?;
+        if !self.arrived.is_empty() {
+            // Jobs that have ended in another way, such as by their deadline, stay as they are.
+            let cancel = Command::CancelListed {
+                queue: self.queue.clone(),
+                jobs: self.arrived.iter().map(|job| job.id).collect(),
+            };
+            self.source.named(client.execute(cancel).await)?;
+        }
         for job in self.arrived.drain(..) {
             self.totals.jobs += 1;
             self.totals.jobs_with_files += u64::from(job.has_files);

@@ -20,7 +20,7 @@ pub(super) fn is_cancelled(job: &JobView) -> bool {
 
 /// Whether a job has had an attempt, even if its history is shortened.
 pub(super) fn has_begun(job: &JobView) -> bool {
-    job.attempt_count > 0 || !job.attempts.is_empty()
+    job.attempt_count > 0
 }
 
 /// Whether a rule is a pause, by an operator or by a move.

@@ -1,15 +1,13 @@
 //! Examines a move before anything changes. It is also the dry run.
 
-use super::cancel::Canceller;
 use super::delivery::Delivery;
 use super::files::FileCopier;
 use super::job::JobCopy;
 use super::page::{Page, has_begun, is_pause};
 use super::pause::{self, PausedBy};
 use super::settings::{self, TargetQueue};
-use super::{Bug, Cluster, LATE, Move, Totals, dead, obstacles, supported};
-use crate::check;
-use crate::machine::{Command, JobView, NewJob, QueueView, limits};
+use super::{Bug, Cluster, LATE, Move, Totals, dead, obstacles};
+use crate::machine::{JobView, NewJob, QueueView, limits};
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::planted::is_active;
@@ -107,19 +105,14 @@ impl Plan {
         let queue = source.named(source.client.inspect(queue.as_str()).await)?;
         obstacles::of_queue(&queue)?;
         obstacles::search(&source, &queue.name).await?;
-        // The client learns the machine level from this request.
-        target.named(target.client.service().cluster().await)?;
         let mut warnings = Vec::new();
         let chain = settings::choose(&source, &target, &queue, &mut warnings).await?;
-        // Causes and marks have the same machine level, so the response also shows whether a move would have marked the queue.
-        let causes = if queue.held_dead > 0 || (queue.paused && queue.moved_to.is_none()) {
-            source.named(supported(source.client.causes(queue.name.as_str()).await))?
-        } else {
-            None
-        };
-        let paused_by = PausedBy::of(&queue, causes.is_some(), &chain[0]);
+        let paused_by = PausedBy::of(&queue);
         warnings.extend(paused_by.warning(&source.name, &target.name, &chain[0]));
-        warnings.extend(dead::warnings(&queue, causes.as_ref(), &source.name));
+        if queue.held_dead > 0 {
+            let causes = source.named(source.client.causes(queue.name.as_str()).await)?;
+            warnings.extend(dead::warnings(&queue, &causes, &source.name));
+        }
         let mut plan = Self {
             chain,
             paused_by,
@@ -161,7 +154,6 @@ impl Plan {
             pause::stop_source(&source, &queue, &target.name).await?;
         }
         Ok(Move {
-            canceller: Canceller::new(source.client.clone(), queue.clone()),
             delivery: Delivery {
                 target,
                 queue: queue.clone(),
@@ -201,8 +193,6 @@ impl Plan {
                     self.first_with_files = Some(view.clone());
                 }
                 survey.is_late |= is_late(view, now);
-                let (queue, jobs) = (self.queue.name.clone(), vec![copy.job]);
-                self.check_level(Command::Enqueue { queue, jobs })?;
             }
             self.files.check(&page.jobs).await?;
             progress(self.totals.jobs, all);
@@ -214,18 +204,7 @@ impl Plan {
         }
     }
 
-    fn check_level(&self, mut command: Command) -> Result<(), Error> {
-        match self.target.client.service().known_level() {
-            0 => Ok(()),
-            level => self.target.named(check::at_level(&mut command, level)),
-        }
-    }
-
     fn check_target(&self, survey: &Survey) -> Result<(), Error> {
-        for it in &self.chain {
-            let (queue, settings) = (it.name.clone(), it.settings.clone().into());
-            self.check_level(Command::Configure { queue, settings })?;
-        }
         let TargetQueue {
             name,
             settings,

@@ -1,7 +1,7 @@
 //! Decides which settings the queue and its dead-letter queues get in the target.
 
 use super::Cluster;
-use crate::machine::{QueueView, Settings, limits};
+use crate::machine::{QueueView, Settings};
 use quorate_core::error::Error;
 use quorate_core::text::count;
 use quorate_core::types::Name;
@@ -24,7 +24,7 @@ impl TargetQueue {
     }
 }
 
-/// Returns the settings of a view without the default retention of dead jobs, which only a cluster of machine level 4 reports.
+/// Returns the settings of a view without the default retention of dead jobs.
 fn as_configured(settings: &Settings) -> Settings {
     Settings {
         dead_retention_ms: settings.own_dead_retention_ms(),
@@ -32,26 +32,9 @@ fn as_configured(settings: &Settings) -> Settings {
     }
 }
 
-/// Returns the settings of a view as a cluster of this machine level takes them. Level 0 is unknown.
-pub(super) fn for_level(settings: &Settings, level: u16) -> Settings {
-    let mut settings = as_configured(settings);
-    if is_old(level)
-        && let Some(ms) = settings.dead_retention_ms.take()
-    {
-        settings.retention_ms.dead = ms;
-    }
-    settings
-}
-
-/// Whether a machine level lacks `dead_retention_ms` and the filter `origin`.
-fn is_old(level: u16) -> bool {
-    (1..limits::OUTAGE_LEVEL).contains(&level)
-}
-
 /// Whether these are the settings of a queue that a job or a worker has created.
 fn is_default(settings: &Settings) -> bool {
-    let defaults = [1, limits::DISK_LEVEL].map(|level| Settings::default().at_level(level));
-    defaults.contains(settings)
+    [Settings::default(), Settings::with_first_quota()].contains(settings)
 }
 
 /// Returns the names of the settings that differ.
@@ -64,9 +47,6 @@ fn differences(one: &Settings, other: &Settings) -> String {
 
 /// Says how dead letters get to the target. Those that move with the dead-letter queue lose their origin and their error.
 fn dead_letters_advice(source: &Cluster, dead_letter_queue: &Name, origin: &Name) -> String {
-    if is_old(source.client.service().known_level()) {
-        return "to take them along, move that queue too".to_owned();
-    }
     format!(
         "to take those of {origin} along as new jobs, run `quorate queue redrive {dead_letter_queue} --origin {origin} --context {}`, \
          and move {origin} again",
@@ -83,7 +63,6 @@ pub(super) async fn choose(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<TargetQueue>, Error> {
     let (from, to) = (&source.name, &target.name);
-    let level = target.client.service().known_level();
     let (mut chain, mut next) = (Vec::<TargetQueue>::new(), Some(queue.clone()));
     while let Some(queue) = next.take() {
         let (name, waiting) = (queue.name, queue.counts.waiting());
@@ -93,7 +72,7 @@ pub(super) async fn choose(
             NotEmpty,
             "queue {name} is temporary in {to}, and could lose jobs; delete it there"
         );
-        let carried = for_level(&queue.settings, level);
+        let carried = as_configured(&queue.settings);
         let own = existing
             .as_ref()
             .map(|queue| as_configured(&queue.settings));
@@ -104,13 +83,6 @@ pub(super) async fn choose(
             let fields = differences(&settings, &carried);
             warnings.push(format!(
                 "queue {name} keeps its own settings in {to}, which differ in {fields}"
-            ));
-        }
-        if is_old(level) && settings.ages_dead_jobs() && queue.settings.dead_retention_ms.is_some()
-        {
-            warnings.push(format!(
-                "queue {name} keeps its dead jobs for only one day in {to}, until that cluster has machine level {}",
-                limits::OUTAGE_LEVEL
             ));
         }
         if let Some(origin) = chain.last().map(|origin| &origin.name)

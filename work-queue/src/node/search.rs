@@ -11,10 +11,9 @@ use tokio::time::Instant;
 /// The time after which a request returns what it has found, and the place where the next one continues.
 const TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Whether a search selects the jobs of a redrive. From machine level 4 on, its text also matches the reason why a job is dead.
-pub(super) fn is_needed(node: &QueueNode, redrive: &Redrive) -> bool {
-    redrive.needs_search()
-        || (redrive.error_contains.is_some() && node.applied_level() >= limits::OUTAGE_LEVEL)
+/// Whether a search selects the jobs of a redrive. Unlike the command, it also finds a text in the reason why a job is dead.
+pub(super) fn is_needed(redrive: &Redrive) -> bool {
+    redrive.needs_search() || redrive.error_contains.is_some()
 }
 
 /// The queries of one request.

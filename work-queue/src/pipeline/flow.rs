@@ -288,7 +288,7 @@ impl<I, T: DeserializeOwned + Send + 'static> Flow<I, T> {
     /// Adds a join with one job for each input of a run. The job receives the items of that input in order, as soon as all of them
     /// are there, and has the labels that they share. An input of which no item arrives has no job.
     ///
-    /// It cannot follow [`Flow::join`] or [`Flow::reduce`], and needs machine level 3.
+    /// It cannot follow [`Flow::join`] or [`Flow::reduce`].
     pub fn join_by_input<R, E, F, W>(&self, name: &str, work: F) -> Flow<I, R>
     where
         R: Serialize + 'static,

@@ -114,8 +114,7 @@ impl Queue {
         self.list(limit, query, Answer::jobs).await
     }
 
-    /// Groups the failed jobs of a queue by cause: the dead ones, those that wait for another attempt, and dead letters. Needs
-    /// machine level 4.
+    /// Groups the failed jobs of a queue by cause: the dead ones, those that wait for another attempt, and dead letters.
     pub async fn causes(&self, queue: &str) -> Result<Causes, Error> {
         let queue = Name::new(queue)?;
         let mut all = Causes::default();

@@ -127,7 +127,7 @@ impl JobBuilder {
     }
 
     /// Limits the time of each attempt, instead of the queue's `timeout_ms`. At the limit, the handler is asked to stop, and the
-    /// attempt fails with the error `timeout`. Zero means no limit. Needs machine level 2.
+    /// attempt fails with the error `timeout`. Zero means no limit.
     pub fn timeout(self, limit: Duration) -> Self {
         // A fraction of a millisecond must not turn the limit off.
         let ms = crate::millis(limit).max(u64::from(!limit.is_zero()));

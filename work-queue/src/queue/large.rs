@@ -12,7 +12,7 @@ use quorate_core::error::{Code, Error, Kind};
 const VALUE_BYTES_MAX: usize = 256 << 20;
 
 impl Queue {
-    /// Returns the size above which a value needs the blob store. With a store, it is the limit that each cluster accepts.
+    /// Returns the size above which a value needs the blob store.
     #[doc(hidden)]
     pub fn inline_bytes_max(&self) -> usize {
         match self.files {

@@ -7,7 +7,7 @@ use crate::machine::{
     PipelineSpec, PipelineView, Query, Reply, RunId, RunState, RunView, limits,
 };
 use futures::{Stream, TryStreamExt as _, stream};
-use quorate_core::error::{Code, Error, Hint};
+use quorate_core::error::{Code, Error};
 use quorate_core::retry::{Backoff, lacks_room};
 use quorate_core::types::Name;
 use serde::Serialize;
@@ -48,22 +48,6 @@ pub(crate) fn halve_request(
     requests.push_front((next, rest));
     requests.push_front((first, items));
     Ok(())
-}
-
-/// Explains the error of a cluster, a server or a sidecar that lacks the cache.
-fn needs_level_3(error: Error) -> Error {
-    let problem = "edition 2, publish, by and the cleaning of a pipeline need machine level 3";
-    match error.code {
-        Code::Unimplemented | Code::LevelNotActive => {
-            let hint = Hint::command(
-                "update all nodes, and then run",
-                ["cluster", "upgrade"],
-                ". Sidecars need the update too",
-            );
-            Error::new(Code::LevelNotActive, problem).with_hint(hint)
-        }
-        _ => error,
-    }
 }
 
 impl Queue {
@@ -120,7 +104,7 @@ impl Queue {
                 Err(error) if error.code == Code::OverQuota => {
                     tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
                 }
-                Err(error) => return Err(needs_level_3(error)),
+                Err(error) => return Err(error),
             }
         }
         bail!(
@@ -143,8 +127,7 @@ impl Queue {
             queue,
             key,
         })
-        .await
-        .map_err(needs_level_3)?
+        .await?
         .cache_entry()
     }
 
@@ -161,7 +144,9 @@ impl Queue {
     }
 
     /// Loads the payload of an item if it is in the blob store, and removes its file from the inputs.
-    #[doc(hidden)]
+    ///
+    /// # Errors
+    /// Fails if that file cannot be read.
     pub async fn load_item(&self, item: &mut Item) -> Result<(), Error> {
         for what in ["payload", "result"] {
             self.load(what, &mut item.payload, &mut item.inputs).await?;

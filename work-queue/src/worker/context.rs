@@ -220,7 +220,7 @@ impl Context {
     }
 
     /// Whether the job is dead if this attempt fails, because it has no attempts left. A [`Retry`](super::Retry) still lets it run
-    /// again. Needs machine level 4, and is false in a cluster with an earlier one.
+    /// again.
     pub fn is_last_attempt(&self) -> bool {
         self.shared.is_last_attempt.load(Ordering::Relaxed)
     }
@@ -232,7 +232,7 @@ impl Context {
         self.report(Progress::new(done, total, unit, message));
     }
 
-    #[doc(hidden)]
+    /// Like [`Context::progress`], for a [`Progress`] that the caller has.
     pub fn report(&self, mut progress: Progress) {
         // The queue would reject the whole heartbeat, which also renews the worker's other leases.
         for number in [&mut progress.done, &mut progress.total] {

@@ -2,8 +2,7 @@
 
 use super::enqueue_one;
 use crate::container::Container;
-use crate::levels::{of_release, serve};
-use quorate_work_queue::cluster::Principal;
+use crate::levels::serve;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::jobs::{JobFilter, JobSelection, Redrive, Rule, State};
 use quorate_work_queue::machine::{Command, Failure, LeaseRequest, Settle, Settlement};
@@ -265,14 +264,14 @@ async fn a_letter_returns_after_an_attempt_and_a_deleted_origin_holds_back_no_ot
 }
 
 #[tokio::test]
-async fn a_queue_can_be_stored_by_a_program_that_removes_only_the_members_of_0_1_2() {
+async fn the_settings_of_a_queue_can_be_stored_as_they_were_read() {
     let container = Container::start(false).await;
     let http = container.http();
     enqueue_one(&http).await;
     let before = http.get("/v1/queues/q").await.ok();
     let mut settings = before.clone();
     for member in
-        "name paused draining counts held_dead bytes oldest_age_ms waiting added".split(' ')
+        "name paused draining counts held_dead bytes oldest_age_ms waiting added dead_removed_at is_dead_letter_queue moved_to".split(' ')
     {
         settings.as_object_mut().unwrap().remove(member);
     }
@@ -281,65 +280,4 @@ async fn a_queue_can_be_stored_by_a_program_that_removes_only_the_members_of_0_1
         assert_eq!(after[member], before[member]);
     }
     assert_eq!(after["dead_retention_ms"], 14 * 86_400_000);
-}
-
-#[tokio::test]
-async fn below_level_4_a_new_filter_is_refused_and_changes_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = of_release("0.1.2", &dir).await;
-    let queue = Queue::connect(&serve(&node).await).unwrap();
-    fill(&queue, "orders", 3).await;
-    fail(&queue, "orders", 3, |order| {
-        Failure::dead(format!("no {order}"))
-    })
-    .await;
-    let by_payload = filter(|filter| filter.payload_contains = Some("A-1".into()));
-    let by_error = filter(|filter| filter.error_contains = Some("A-2".into()));
-    let mut settings = Settings::default();
-    settings.set_dead_retention_ms(60_000);
-    for client in [&node, &queue] {
-        let errors = [
-            client.causes("orders").await.err(),
-            client.jobs("orders", by_payload.clone(), 9).await.err(),
-            client
-                .redrive("orders", Redrive::matching(by_payload.clone()))
-                .await
-                .err(),
-            client.configure("orders", settings.clone()).await.err(),
-        ];
-        assert_eq!(
-            errors.map(|error| Some(error?.code)),
-            [Some(Code::LevelNotActive); 4]
-        );
-    }
-    assert_eq!(
-        queue.redrive("orders", Redrive::matching(by_error)).await,
-        Ok(1)
-    );
-    assert_eq!(
-        queue
-            .inspect("orders")
-            .await
-            .unwrap()
-            .settings
-            .kept_dead_ms(),
-        86_400_000
-    );
-
-    let cluster = node.administration().unwrap();
-    assert_eq!(cluster.upgrade(&Principal::anonymous(), 4).await, Ok(4));
-    assert_eq!(
-        queue.redrive("orders", Redrive::matching(by_payload)).await,
-        Ok(1)
-    );
-    assert_eq!(
-        queue
-            .inspect("orders")
-            .await
-            .unwrap()
-            .settings
-            .kept_dead_ms(),
-        14 * 86_400_000
-    );
-    node.shutdown().await;
 }

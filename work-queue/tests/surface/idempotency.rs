@@ -91,26 +91,22 @@ async fn keys_with_ttl(
     ]
 }
 
-/// Proves that `Idempotency-Key-Ttl` shortens a key over both protocols and through a sidecar, but only from machine level 2 on.
+/// Proves that `Idempotency-Key-Ttl` shortens a key over both protocols and through a sidecar.
 #[tokio::test]
-async fn a_key_is_shortened_only_if_the_cluster_is_known_to_support_it() {
-    for level in [1, 2, 3] {
-        let container = Container::start(false).await;
-        container.backend().report_level(level);
-        for through in [&container, &container.sidecar().await] {
-            let plain = keys_with_ttl(&container, through, None).await;
-            for (ttl, kept) in [("1", 60), ("61", 600), ("3600", 3600)] {
-                let kept = if level >= 2 { kept } else { 3600 };
-                let expected = plain.clone().map(|key| Ok(key.unwrap().needed_for(kept)));
-                assert_eq!(
-                    keys_with_ttl(&container, through, Some(ttl)).await,
-                    expected
-                );
-            }
-            for ttl in ["0", "3601", "1.5", "10s", ""] {
-                for error in keys_with_ttl(&container, through, Some(ttl)).await {
-                    assert!(error.unwrap_err().contains("from 1 to 3600"), "{ttl}");
-                }
+async fn a_key_is_shortened_by_its_lifetime() {
+    let container = Container::start(false).await;
+    for through in [&container, &container.sidecar().await] {
+        let plain = keys_with_ttl(&container, through, None).await;
+        for (ttl, kept) in [("1", 60), ("61", 600), ("3600", 3600)] {
+            let expected = plain.clone().map(|key| Ok(key.unwrap().needed_for(kept)));
+            assert_eq!(
+                keys_with_ttl(&container, through, Some(ttl)).await,
+                expected
+            );
+        }
+        for ttl in ["0", "3601", "1.5", "10s", ""] {
+            for error in keys_with_ttl(&container, through, Some(ttl)).await {
+                assert!(error.unwrap_err().contains("from 1 to 3600"), "{ttl}");
             }
         }
     }

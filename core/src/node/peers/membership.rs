@@ -5,7 +5,7 @@ use super::{PROTOCOL_MAX, PROTOCOL_MIN};
 use crate::codec;
 use crate::machine::StateMachine;
 use crate::node::NodeStatus;
-use crate::replica::{LEVEL_FIRST, Member, Members, id_from_wire, id_to_wire};
+use crate::replica::{Member, Members, id_from_wire, id_to_wire};
 use crate::standalone::{NODE_ID, PEERS};
 use crate::types::{ClusterId, DiskId, NodeId};
 use bytes::Bytes;
@@ -39,6 +39,8 @@ pub(in crate::node) struct ClusterMembership {
     pub(in crate::node) machine: &'static str,
     /// The newest machine level that this node supports.
     pub(in crate::node) level: u16,
+    /// The oldest machine level at which this node serves requests. Its peers must support it.
+    pub(in crate::node) level_min: u16,
     /// Whether the disk of this node is nearly full.
     pub(in crate::node) disk_nearly_full: bool,
     /// The volume of this node, or zeros while the values are not active.
@@ -78,6 +80,7 @@ impl ClusterMembership {
             is_open: false,
             machine: M::NAME,
             level: crate::node::start::level::<M>(),
+            level_min: M::LEVEL_MIN,
             disk_nearly_full: false,
             space: crate::replica::SpaceReport::default(),
             memory_bytes,
@@ -148,7 +151,7 @@ impl ClusterMembership {
             protocol_min: PROTOCOL_MIN,
             protocol_max: PROTOCOL_MAX,
             machine_level_max: self.level.into(),
-            machine_level_min: LEVEL_FIRST.into(),
+            machine_level_min: self.level_min.into(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             machine: self.machine.to_owned(),
             number: self.me.number.0,
@@ -296,6 +299,7 @@ pub(in crate::node) mod fixtures {
             is_open: false,
             machine: "work-queue",
             level: 1,
+            level_min: 1,
             disk_nearly_full: false,
             space: Default::default(),
             memory_bytes: u64::MAX,
@@ -419,6 +423,35 @@ mod tests {
         let believed = [formed(2), formed(4), formed(3), unformed(2)]
             .map(|it| me.trusts_member_list_of(&it.identity()));
         assert_eq!(believed, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_peer_must_support_the_minimum_level_for_each_purpose() {
+        let node = |id, level_min, level| ClusterMembership {
+            level,
+            level_min,
+            ..formed(id)
+        };
+        for purpose in [
+            Purpose::State,
+            Purpose::Raft,
+            Purpose::Snapshot,
+            Purpose::Forward,
+        ] {
+            let connect = |from: ClusterMembership, to: ClusterMembership| {
+                let request = peer::HelloRequest {
+                    purpose: purpose.into(),
+                    ..hello(from.identity())
+                };
+                to.authorize(&request, None)
+            };
+            assert_eq!(connect(node(2, 1, 4), node(1, 4, 4)), Ok(purpose));
+            assert_eq!(connect(node(2, 4, 4), node(1, 1, 4)), Ok(purpose));
+            let incoming = connect(node(2, 1, 3), node(1, 4, 4)).unwrap_err();
+            assert!(incoming.ends_with("Quorate on node 2"), "{incoming}");
+            let outgoing = connect(node(2, 4, 4), node(1, 1, 3)).unwrap_err();
+            assert!(outgoing.ends_with("Quorate on node 1"), "{outgoing}");
+        }
     }
 
     #[test]

@@ -219,7 +219,7 @@ areas! {
         Gauge, "quorate_values_disk_bytes" [] "Size of their files on this node, including space that is not reclaimed yet." "If it stays above twice `quorate_values_bytes`, check that snapshots succeed.";
         Counter, "quorate_values_reads_total" [] "Responses that waited for the disk, because their data was not in memory." "None.";
         Counter, "quorate_values_copied_bytes_total" [] "Bytes that were copied to reclaim the space around them." "None.";
-        Counter, "quorate_values_adopted_bytes_total" [] "Size of the segments of the log that became files of values, so that their values were not written again." "If it stays 0 with a backlog of large payloads, check that the machine level is 4 and that the file system has hard links.";
+        Counter, "quorate_values_adopted_bytes_total" [] "Size of the segments of the log that became files of values, so that their values were not written again." "If it stays 0 with a backlog of large payloads, check that the file system has hard links.";
         Counter, "quorate_values_damaged_total" [] "Blocks of any file in the data directory that failed their checksum or could not be read, also on election servers." "Check the disk. The log names the file.";
         Counter, "quorate_values_repaired_total" [] "Damaged blocks that were replaced, or are no longer needed." "None.";
         Gauge, "quorate_values_lost_bytes" [] "Size of the payloads and results that this node needs and that no member has." "Submit the affected jobs again. The log and a new backup name them.";

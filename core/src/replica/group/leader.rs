@@ -9,6 +9,7 @@ use super::pending::{Batch, ReplyTarget};
 use super::reads::Read;
 use crate::error::{Code, Error};
 use crate::machine::{LeaderState, Op, Origin, StateMachine};
+use crate::planted::{self, Bug};
 use crate::replica::request::Response;
 use crate::types::{ClockReading, FencingToken, LogIndex, LogTime, MonoInstant, Term};
 use std::time::Duration;
@@ -173,6 +174,9 @@ impl<M: StateMachine> Group<M> {
 
     /// Starts a round for the waiting reads at this tick if necessary, and returns its context (see `reads.rs`).
     pub(in crate::replica) fn next_round(&mut self, tick: u64) -> Option<Vec<u8>> {
+        if self.is_outdated() && !planted::is_active(Bug::OutdatedStateRead) {
+            return None;
+        }
         self.reads.begin(tick)
     }
 

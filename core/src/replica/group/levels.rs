@@ -4,6 +4,11 @@
 //! because their behavior depends on the active level. A new cluster activates the newest level that all members support before
 //! its first operation. Later levels are activated by an operator after all members support them. Until that activation, the
 //! members can return to the earlier build.
+//!
+//! A state below [`StateMachine::LEVEL_MIN`] is *outdated*. Its entries are applied, but it serves no request: its leader activates
+//! the minimum at once, and holds the requests until then. Like any entry, that activation needs only a majority. No member with
+//! which the leader could work is left behind, because the handshake refuses a build without the minimum. If such a build receives
+//! the entry from another leader or from a store, the level in its header stops that build before it applies anything.
 
 use super::Group;
 use super::entry::{Command, Control, LoggedOp};
@@ -16,10 +21,23 @@ use crate::types::{ClockReading, LogIndex, NodeId, Term};
 /// The level that every build supports.
 pub(crate) const LEVEL_FIRST: u16 = 1;
 
+/// The reason why a replica with an outdated state is not ready.
+pub(in crate::replica) const OUTDATED: &str = "waiting for the activation of the machine level that this version needs; if that lasts, the log has the reason";
+
 impl<M: StateMachine> Group<M> {
     /// Returns the newest machine level that this node supports.
     pub(in crate::replica) fn level_known(&self) -> u16 {
         self.config.level.unwrap_or(M::LEVEL)
+    }
+
+    /// Returns the oldest machine level at which this node serves requests.
+    fn level_min(&self) -> u16 {
+        self.config.level_min.unwrap_or(M::LEVEL_MIN)
+    }
+
+    /// Whether the state has a machine level at which this node serves no requests. The empty state of a new cluster has none.
+    pub(in crate::replica) fn is_outdated(&self) -> bool {
+        (LEVEL_FIRST..self.level_min()).contains(&self.state.level)
     }
 
     /// Returns the machine level at which an operation that is enqueued now will be applied.
@@ -41,7 +59,7 @@ impl<M: StateMachine> Group<M> {
     /// Returns an error for a request that requires an inactive level.
     pub(super) fn check_level(&self, needed: u16) -> Result<(), Error> {
         let active = self.level_for_new_entries();
-        if needed <= active.max(LEVEL_FIRST) {
+        if needed <= active.max(self.level_min()) {
             return Ok(());
         }
         if self.leader_term.is_none() || active == 0 {
@@ -70,6 +88,7 @@ impl<M: StateMachine> Group<M> {
             // If a member is not connected, the check below fails for any level, and names that member.
             *level = self.level_common().unwrap_or(self.level_known());
         }
+        *level = self.level_min().max(*level);
         let behind = self.remedies_for_level(*level);
         if !behind.is_empty() {
             return Err(Error::new(
@@ -81,17 +100,27 @@ impl<M: StateMachine> Group<M> {
         Ok(())
     }
 
-    /// Activates a level without an operator: the first one of a new cluster, and later ones if this is configured. All entries
-    /// of earlier terms must be applied. The first level can be activated only when all members have connected to the leader,
-    /// as they did for the bootstrap. Operations wait until then.
+    /// Activates a level without an operator: the first one of a new cluster, the minimum, and later ones if this is configured.
+    /// All entries of earlier terms must be applied. The first level can be activated only when all members have connected to the
+    /// leader, as they did for the bootstrap. Operations wait until then.
     pub(super) fn activate_level(&mut self, now: ClockReading, term: u64) {
         self.forget_levels(now);
-        let level = if self.state.level == 0 || self.config.upgrade_automatically {
-            self.level_common().unwrap_or(0)
-        } else {
-            0
-        };
+        let is_new = self.state.level == 0;
+        let wants_newest = is_new || self.config.upgrade_automatically;
+        let newest = wants_newest.then(|| self.level_common()).flatten();
+        if is_new && newest.is_none() {
+            return;
+        }
+        let level = newest.unwrap_or(0).max(self.level_min());
         if level > self.level_for_new_entries() {
+            if self.is_outdated() {
+                let from = self.state.level;
+                tracing::info!(
+                    from,
+                    level,
+                    "activating the machine level that this version needs"
+                );
+            }
             self.pending_level = level;
             let op = LoggedOp {
                 origin: Origin::Leader(Term(term)),

@@ -65,7 +65,7 @@ impl<M: StateMachine> Group<M> {
 
     /// Returns the memory that goes away without an operator, in bytes.
     fn transient_bytes(&self) -> u64 {
-        self.state.machine.transient_bytes(self.state.level)
+        self.state.machine.transient_bytes()
     }
 
     /// Returns the size of the state from which accepted work does not start.
@@ -182,7 +182,7 @@ impl<M: StateMachine> Group<M> {
         // Stored responses expire only when an entry is applied, and an idle cluster would propose no entry.
         leader_term.needs_entry_to_free_responses =
             (pressure.is_low() || may_exceed_quota) && self.state.dedupe.has_expired(time);
-        let Some(command) = self.state.machine.relieve(time, self.state.level, pressure) else {
+        let Some(command) = self.state.machine.relieve(time, pressure) else {
             return;
         };
         let term = leader_term.term;

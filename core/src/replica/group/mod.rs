@@ -41,6 +41,7 @@ mod watches;
 pub use dedupe::{KEY_KEPT_MS, STREAM_IDLE_MS};
 pub use entry::Control;
 pub(crate) use levels::LEVEL_FIRST;
+pub(super) use levels::OUTDATED;
 pub(super) use requests::{ForLog, busy};
 #[cfg(test)]
 pub(super) use snapshot::SLICES_UNWRITTEN_MAX;
@@ -190,9 +191,9 @@ impl<M: StateMachine> Group<M> {
         self.state.checked
     }
 
-    /// Whether this node leads, and can log operations.
+    /// Whether this node leads, and serves requests.
     pub(super) fn serves(&self) -> bool {
-        self.leader_term.is_some() && self.level_for_new_entries() > 0
+        self.leader_term.is_some() && self.level_for_new_entries() > 0 && !self.is_outdated()
     }
 
     /// Returns the fields of the status that the group knows.

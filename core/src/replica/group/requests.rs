@@ -94,7 +94,7 @@ impl<M: StateMachine> Group<M> {
                 principal,
                 key: None,
             },
-            command: M::command_of_row(row, self.state.level)?,
+            command: M::command_of_row(row)?,
         });
         self.check_request(&mut request)?;
         let Request::Execute(op) = request else {
@@ -225,6 +225,7 @@ impl<M: StateMachine> Group<M> {
         };
         if is_new
             && self.leader_term.is_some()
+            && !self.is_outdated()
             && let Some(key) = self.state.machine.wait_key(&op.command)
         {
             if self.wait_queues.is_full() {

@@ -22,7 +22,7 @@ pub use upkeep::Upkeep;
 
 use super::config::Config;
 use super::followers::Progress;
-use super::group::{ForLog, Group, RestoredState, SpaceReport};
+use super::group::{ForLog, Group, OUTDATED, RestoredState, SpaceReport};
 use super::input::Input;
 use super::members::Members;
 use super::output::{Output, Status};
@@ -421,10 +421,10 @@ impl<M: StateMachine> StoreReplica<M> {
             None if self.group.leader.is_none() => {
                 or(&self.poll_error, "no process owns the log at the moment")
             }
-            None => {
-                let (owner, reason) = self.unreachable.as_ref()?;
-                (self.group.leader == Some(*owner)).then(|| reason.clone())
-            }
+            None => match &self.unreachable {
+                Some((owner, reason)) if self.group.leader == Some(*owner) => Some(reason.clone()),
+                _ => self.group.is_outdated().then(|| OUTDATED.to_owned()),
+            },
         }
     }
 }

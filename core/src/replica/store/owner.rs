@@ -73,10 +73,16 @@ impl<M: StateMachine> StoreReplica<M> {
         }
         self.group.answer_reads(now);
         self.group.collect_due_ops(now);
-        if !is_over && self.group.serves() {
+        if is_over {
+            return;
+        }
+        if self.group.serves() {
             self.feed_inbox(now);
             self.propose(now);
             self.begin_round();
+        } else {
+            // The entry that activates a machine level comes first.
+            self.propose(now);
         }
     }
 

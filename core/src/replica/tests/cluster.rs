@@ -155,6 +155,8 @@ pub(super) struct Node {
     paused_until: u64,
     /// The newest machine level that the node's build supports.
     pub(super) level: u16,
+    /// The oldest machine level at which it serves requests.
+    pub(super) level_min: u16,
     pub(super) disk_nearly_full: bool,
     pub(super) memory_bytes: u64,
 }
@@ -182,6 +184,7 @@ impl Node {
             fatal: None,
             paused_until: 0,
             level: Counter::LEVEL,
+            level_min: Counter::LEVEL_MIN,
             disk_nearly_full: false,
             memory_bytes: u64::MAX,
         }
@@ -355,6 +358,7 @@ impl Cluster {
         );
         (self.tune)(&mut config);
         config.level = Some(self.nodes[node].level);
+        config.level_min = Some(self.nodes[node].level_min);
         let now = self.clock(node);
         let disk = &self.nodes[node].disk;
         let snapshot = match &disk.snapshot {

@@ -72,7 +72,7 @@ pub fn usage_hints(cluster: &pb::GetResponse) -> Vec<Hint> {
     let usage = cluster.usage.unwrap_or_default();
     let own = [
         room(cluster, usage),
-        state_memory(cluster, usage),
+        state_memory(usage),
         rejected_rows(cluster),
         copied_store(cluster),
     ];
@@ -154,7 +154,7 @@ fn room(cluster: &pb::GetResponse, usage: pb::Usage) -> Option<Hint> {
     })
 }
 
-fn state_memory(cluster: &pb::GetResponse, usage: pb::Usage) -> Option<Hint> {
+fn state_memory(usage: pb::Usage) -> Option<Hint> {
     let (used, max) = (usage.state_bytes, usage.state_bytes_max);
     let problem = match max.saturating_sub(used) {
         left if left >= used / LEFT_SHARE => return None,
@@ -165,14 +165,7 @@ fn state_memory(cluster: &pb::GetResponse, usage: pb::Usage) -> Option<Hint> {
         kind: "state_memory",
         problem: problem.to_owned(),
         detail: format!("Its state needs {} of {}.", used.size(), max.size()),
-        remedy: match cluster.level < cluster.values_level {
-            true => {
-                "run `quorate cluster upgrade`, which moves the payloads to the disks, or give every node more memory"
-            }
-            false => {
-                "remove data that is no longer needed, or give every node more memory; `quorate cluster status` shows the usage"
-            }
-        },
+        remedy: "remove data that is no longer needed, or give every node more memory; `quorate cluster status` shows the usage",
         evidence: vec![("state_bytes", used), ("state_bytes_max", max)],
         ..Hint::default()
     })
@@ -335,8 +328,8 @@ mod tests {
         assert_eq!(
             found(include_str!("recorded/faulty.csv")),
             [
-                "250 to 420 s: node 2 has a disk that has become slow. A write takes 44 ms, compared with 0.22 ms on the fastest node.",
-                "710 to 750 s: node 3 has a volume that is almost full. Only 104.8 MiB of 512 MiB are free. At the present rate, it is full in 3 min."
+                "250 to 420 s: node 2 has a disk that has become slow. A write takes 44ms, compared with 0.22ms on the fastest node.",
+                "710 to 750 s: node 3 has a volume that is almost full. Only 104.8 MiB of 512 MiB are free. At the present rate, it is full in 3m."
             ]
         );
     }
@@ -346,7 +339,7 @@ mod tests {
         let from = |first| move |_, minute| (if minute < first { 2_000 } else { 30_000 }, 5_000);
         assert_eq!(
             replay(1, from(17)),
-            ["node 1: A write takes 30 ms, compared with 2 ms earlier in this hour."]
+            ["node 1: A write takes 30ms, compared with 2ms earlier in this hour."]
         );
         assert!(replay(1, from(18)).is_empty(), "a short peak");
         assert!(replay(3, from(0)).is_empty(), "slow disks everywhere");
@@ -356,7 +349,7 @@ mod tests {
         );
         assert_eq!(
             replay(3, |node, _| (if node == 2 { 40_000 } else { 3_000 }, 5_000)),
-            ["node 2: A write takes 40 ms, compared with 3 ms on the fastest node."]
+            ["node 2: A write takes 40ms, compared with 3ms on the fastest node."]
         );
     }
 
@@ -429,7 +422,7 @@ mod tests {
         assert!(replay(1, |_, minute| (0, 5_000 - 100 * minute)).is_empty());
         assert_eq!(
             replay(1, |_, minute| (0, 2_400 - 100 * minute)),
-            ["node 1: Only 500 MiB of 10 GiB are free. At the present rate, it is full in 5 min."]
+            ["node 1: Only 500 MiB of 10 GiB are free. At the present rate, it is full in 5m."]
         );
     }
 }

@@ -183,7 +183,7 @@ struct ClusterUsage {
     state_bytes: u64,
     /// The value of `state_bytes` from which the leader rejects new data.
     state_bytes_max: u64,
-    /// The payloads, results, checkpoints and log tails outside the memory; null at a machine level that stores none there.
+    /// The payloads, results, checkpoints and log tails outside the memory; null for elections.
     values_bytes: Option<u64>,
     /// Further bytes of them that the disks accept; null if no disk limits them, or if the leader does not respond.
     room_bytes: Option<u64>,

@@ -128,7 +128,7 @@ impl Job {
                         && group.iter().all(|it| it.item.labels.contains(label))
                 });
             } else if group.iter().any(|it| it.item.label(Item::INPUT) != input) {
-                labels.retain(|label| !Item::is_origin(&label.0, limits::TIMES_LEVEL));
+                labels.retain(|label| !Item::is_origin(&label.0));
             }
         }
         let mut item = new_item(Bytes::from_static(b"null"), true);

@@ -35,7 +35,6 @@ struct Inner {
     parked: usize,
     fails_queries: bool,
     stalls_commands: bool,
-    level: u16,
     last_key: Option<OpKey>,
 }
 
@@ -56,7 +55,6 @@ impl Default for Backend {
             parked: 0,
             fails_queries: false,
             stalls_commands: false,
-            level: 0,
             last_key: None,
         }))
     }
@@ -77,11 +75,6 @@ impl Backend {
     /// Makes all later commands wait, as without a leader.
     pub fn stall_commands(&self) {
         self.0.lock().unwrap().stalls_commands = true;
-    }
-
-    /// Sets the machine level that the API sees.
-    pub fn report_level(&self, level: u16) {
-        self.0.lock().unwrap().level = level;
     }
 
     /// Returns the key of the last command.
@@ -222,7 +215,6 @@ impl QueueService for Backend {
             return std::future::pending().await;
         }
         check::command(&mut command)?;
-        check::at_level(&mut command, QueueStateMachine::LEVEL)?;
         self.0.lock().unwrap().last_key.clone_from(&caller.key);
         let scope = caller.key.as_ref().and_then(|_| command.scope());
         let caller = caller.within(scope.as_ref());
@@ -300,7 +292,7 @@ impl QueueService for Backend {
     }
 
     fn known_level(&self) -> u16 {
-        self.0.lock().unwrap().level
+        QueueStateMachine::LEVEL
     }
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {

@@ -84,7 +84,7 @@ impl Expected {
     fn command(&self, rng: &mut Rng) -> Command {
         let queue = name(MANAGED);
         let Some(batch) = self.batch else {
-            let mut settings = Box::new(Settings::default().at_level(1));
+            let mut settings = Box::new(Settings::default());
             (settings.concurrency.max, settings.lease_ms) = (Some(1), FOREVER_MS);
             return match self.exists {
                 false => Command::Configure { queue, settings },

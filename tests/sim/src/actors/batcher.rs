@@ -74,7 +74,7 @@ impl Batcher {
         join_job.payload = bytes::Bytes::from_static(b"join");
         match self.stage {
             Stage::Configuring => {
-                let mut settings = Settings::default().at_level(1);
+                let mut settings = Settings::default();
                 settings.retention_ms = BATCH_RETENTION_MS.into();
                 self.insist(
                     Command::Configure {

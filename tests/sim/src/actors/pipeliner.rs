@@ -147,8 +147,6 @@ enum Pending {
 pub(crate) struct Pipeliner {
     is_defined: bool,
     wants_edition_2: bool,
-    /// Whether the machine level was too low for edition 2. The client tries again after one run of edition 1.
-    is_refused: bool,
     /// The key of the current run, and whether its start was requested.
     key: u64,
     is_requested: bool,
@@ -179,9 +177,6 @@ impl Pipeliner {
         };
         match (self.pending.remove(&number), reply) {
             (Some(Pending::Put), Ok(_)) => self.is_defined = true,
-            (Some(Pending::Put), Err(error)) if error.code == Code::LevelNotActive => {
-                self.is_refused = self.wants_edition_2;
-            }
             (Some(Pending::Start(key)), Ok(Reply::Run(run, _))) => {
                 let first = *effects.ledger.runs.entry(key).or_insert(run);
                 if first != run {
@@ -242,7 +237,7 @@ impl Pipeliner {
                 Pending::Put,
                 Command::PutPipeline {
                     pipeline,
-                    spec: spec(self.wants_edition_2 && !self.is_refused).into(),
+                    spec: spec(self.wants_edition_2).into(),
                 },
                 effects,
             );
@@ -302,10 +297,7 @@ impl Pipeliner {
                     }
                     RunState::Held => Command::RetryRun { pipeline, run },
                     RunState::Running => return,
-                    _ => {
-                        self.is_defined &= !std::mem::take(&mut self.is_refused);
-                        return (self.key, self.is_requested) = (self.key + 1, false);
-                    }
+                    _ => return (self.key, self.is_requested) = (self.key + 1, false),
                 };
                 self.execute(Pending::Other, command, effects);
             }

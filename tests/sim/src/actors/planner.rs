@@ -378,10 +378,7 @@ pub(super) fn enqueue(queue: &str, jobs: impl Into<Vec<NewJob>>) -> Command {
 
 /// Returns the first commands, last first.
 fn setup(rng: &mut Rng) -> Vec<Command> {
-    let (mut plans, mut brief) = (
-        Settings::default().at_level(1),
-        Settings::default().at_level(1),
-    );
+    let (mut plans, mut brief) = (Settings::default(), Settings::default());
     (plans.max_attempts, plans.dead_letter) = (1, Some(name(LETTERS)));
     (plans.order, plans.ageing_ms) = rng.pick(&[(Order::Deadline, 0), (Order::Fifo, 100)]);
     brief.retention_ms.cancelled = 100;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The jobs of one in this number of requests have a time limit. A cluster at machine level 1 rejects them.
+/// The jobs of one in this number of requests have a time limit.
 const LIMITED_EVERY: u64 = 5;
 /// Their limit, which about half of the attempts reach.
 const TIMEOUT_MS: u64 = 250;

@@ -237,7 +237,7 @@ fn job(rng: &mut Rng, queue: &Name) -> NewJob {
 }
 
 fn settings(queue: &str) -> Settings {
-    let mut settings = Settings::default().at_level(1);
+    let mut settings = Settings::default();
     settings.fairness = Fairness::Weighted;
     (settings.backoff.initial_ms, settings.backoff.max_ms) = (10, 10);
     if queue == LIMITED {

@@ -77,7 +77,7 @@ impl Server {
         };
         let leader = server.begin_term();
         if let Ok(service) = leader.queue() {
-            let mut settings = Settings::default().at_level(1);
+            let mut settings = Settings::default();
             (settings.lease_ms, settings.max_attempts) = (lease_ms, 1_000);
             (settings.backoff.initial_ms, settings.backoff.max_ms) = (10, 100);
             let queue = Queue::from_service(Arc::clone(service));

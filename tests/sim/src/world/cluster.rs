@@ -5,6 +5,17 @@ use super::*;
 /// The pause before a write is repeated on a full disk.
 const FULL_PAUSE: u64 = 200 * MS;
 
+/// Whether an output is the response of the state machine to a client.
+fn is_service<M: StateMachine>(output: &Output<M>) -> bool {
+    let Output::Response { result, .. } = output else {
+        return false;
+    };
+    matches!(
+        result,
+        Ok(Response::Executed(..) | Response::Answered(_) | Response::Renewed(_))
+    )
+}
+
 impl<P: Workload> World<P> {
     pub(super) fn is_current(&self, node: NodeId, incarnation: u64) -> bool {
         self.nodes
@@ -68,8 +79,12 @@ impl<P: Workload> World<P> {
         node.turn(self.now, &mut out);
         let incarnation = node.incarnation;
         self.begin_loads(id, incarnation);
+        let has_served = out.iter().any(is_service);
         for output in out {
             self.output(id, output);
+        }
+        if has_served {
+            self.check_served_level(id);
         }
         self.check_memory(id);
         self.after_store_turn(id, incarnation);

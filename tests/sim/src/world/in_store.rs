@@ -61,9 +61,10 @@ pub(super) enum StoreEvent {
 }
 
 impl<P: Workload> World<P> {
-    /// Makes this a run with a database. It has one version, and its nodes have only caches.
+    /// Makes this a run with a database. It has no next version, and its nodes have only caches.
     pub(super) fn use_database(&mut self) {
-        (self.upgrade, self.migrates_at, self.storage.rotting) = (None, None, None);
+        self.upgrade = None;
+        self.storage.rotting = None;
         let timeout = Duration::from_millis(self.rng.pick(&[400, 400, 2_000]));
         let is_lossy = self.seed.is_multiple_of(5);
         self.in_store = Some(InStore {

@@ -1,12 +1,16 @@
-//! Simulates a cluster that begins at the first machine level, and later activates the one that moves the values out of the rows.
-//! A run with little memory can begin at another level.
+//! Simulates a cluster that begins at the first machine level, and is upgraded to a version that no longer serves it. The activation
+//! of the minimum level then moves the values out of the rows.
 
 use super::*;
+use crate::node::FIRST_LEVEL;
 use quorate_core::types::LogTime;
 
-/// The longest time between two attempts to activate the level, and between an attempt and a crash.
-const ATTEMPT_EVERY_MS: u64 = 400;
+/// The longest time between two steps of the upgrade, and between a step and a crash.
+const STEP_EVERY_MS: u64 = 400;
 const CRASH_AFTER_MS: u64 = 200;
+
+/// The share of the steps at which the leader is asked for the activation, in parts per thousand.
+const REQUEST_PERMILLE: u64 = 250;
 
 /// The rows that the migration visits in one entry. With more, it would be over before any fault.
 const ROWS_PER_ENTRY: usize = 2;
@@ -30,7 +34,7 @@ impl<P: Workload> World<P> {
     /// Returns the newest machine level that a node reports to its peers.
     pub(super) fn reported_level(&self, node: &SimNode<P::Machine>) -> u16 {
         match self.migrates_at {
-            Some(at) if self.now < at => self.first_level,
+            Some(at) if self.now < at => FIRST_LEVEL,
             _ => node.level(),
         }
     }
@@ -38,7 +42,7 @@ impl<P: Workload> World<P> {
     /// Returns whether a later level is active, or the run has no migration.
     pub(super) fn has_migrated(&self) -> bool {
         let mut levels = self.statuses.values().map(|status| status.level);
-        self.migrates_at.is_none() || levels.any(|level| level > self.first_level)
+        self.migrates_at.is_none() || levels.any(|level| level > FIRST_LEVEL)
     }
 
     /// Returns whether a node seems to be migrating. Its machine then needs the next entry at once.
@@ -50,14 +54,42 @@ impl<P: Workload> World<P> {
         self.migrates_at.is_some() && self.running(id).is_some_and(is_busy)
     }
 
-    /// Activates the level. If the run has crashes, one of them follows.
+    /// Checks that a node which has just served a request has applied its minimum level.
+    pub(super) fn check_served_level(&mut self, id: NodeId) {
+        let level = self.statuses.get(&id).map_or(0, |status| status.level);
+        let is_strict = self
+            .nodes
+            .get(&id)
+            .is_some_and(|node| !node.serves_old_levels);
+        if is_strict && (FIRST_LEVEL..P::Machine::LEVEL_MIN).contains(&level) {
+            let what = format!("node {id} has served a request at machine level {level}");
+            self.ledger.report_violation("P13", what);
+        }
+    }
+
+    /// Restarts the next node with the present version, if one still runs the earlier one.
+    fn replace_old_version(&mut self) {
+        let Some(node) = self.nodes.values_mut().find(|node| node.serves_old_levels) else {
+            return;
+        };
+        node.serves_old_levels = false;
+        let id = node.id;
+        self.kill(id, false);
+        let delay = self.rng.range(10, 300) * MS;
+        self.at(self.now + delay, Event::Restart { node: id });
+    }
+
+    /// Takes a step of the upgrade. If the run has crashes, one of them follows.
     pub(super) fn migrate(&mut self) {
         if self.has_migrated() {
             return self.count("migrations");
         }
-        self.count_if_stuck();
-        self.request_level(P::Machine::LEVEL);
-        let delay = self.rng.range(1, ATTEMPT_EVERY_MS) * MS;
+        self.replace_old_version();
+        // A follower of the present version asks for the level. Otherwise, the upgrade continues until such a node leads.
+        if self.rng.chance(REQUEST_PERMILLE) {
+            self.request_level(P::Machine::LEVEL_MIN);
+        }
+        let delay = self.rng.range(1, STEP_EVERY_MS) * MS;
         self.at(self.now + delay, Event::Migrate);
         let node = self.victim();
         let is_due = self.faults.crash_every_ms > 0 && self.statuses.len() == self.nodes.len();

@@ -21,9 +21,7 @@ use crate::node::{CLUSTER, Clock, DiskWork, RunningNode, SLACK_BYTES, SimNode};
 use crate::quorums::{Breach, Quorums};
 use crate::report::Report;
 use crate::store::Store;
-use crate::workload::{
-    Call, CallResult, Effects, Kind, Record as _, Signal, SmallMemory, Workload,
-};
+use crate::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
 use in_store::{InStore, StoreEvent};
 use members::Operator;
 use quorate_core::error::Error;
@@ -165,7 +163,7 @@ enum Event<M: StateMachine> {
     Upgrade,
     /// An operator activates the next machine level.
     Activate,
-    /// An operator activates the machine level that moves the values out of the rows.
+    /// A node restarts with the version that no longer serves the first machine level.
     Migrate,
     /// An operator changes the members or the leader.
     Operate,
@@ -249,11 +247,10 @@ struct World<P: Workload> {
     upgrade: Option<Upgrade>,
     storage: Storage,
     in_store: Option<InStore>,
-    /// The time until which the cluster stays at `first_level`.
+    /// The time until which the cluster stays at the first machine level.
     migrates_at: Option<SimTime>,
-    /// The machine level at which a run with a migration begins.
-    first_level: u16,
-    small_memory: Option<SmallMemory>,
+    /// The memory of each node, if it is small.
+    small_memory: Option<u64>,
     trace: Option<u64>,
     steps: u64,
     counts: BTreeMap<&'static str, u64>,
@@ -304,13 +301,6 @@ impl<P: Workload> World<P> {
         let network = Network::new(rng.fork());
         let small_memory = P::small_memory(seed);
         let has_versions = !P::HAS_BAD_DISKS && small_memory.is_none();
-        let (first_level, migrates_at) = match small_memory.and_then(|memory| memory.upgrade) {
-            Some((level, at_ms)) => (level, Some(at_ms * MS)),
-            None => (
-                1,
-                migration::draw::<P::Machine>(seed).filter(|_| has_versions),
-            ),
-        };
         Self {
             seed,
             now: 0,
@@ -334,8 +324,7 @@ impl<P: Workload> World<P> {
             upgrade: Upgrade::draw(seed).filter(|_| has_versions),
             storage: Storage::draw::<P::Machine>(seed),
             in_store: None,
-            migrates_at,
-            first_level,
+            migrates_at: migration::draw::<P::Machine>(seed).filter(|_| has_versions),
             small_memory,
             trace: None,
             steps: 0,
@@ -416,11 +405,10 @@ impl<P: Workload> World<P> {
             snapshot_after_bytes: self.snapshot_after_bytes,
             slack_bytes: self.storage.slack_bytes,
             adoption: self.storage.adoption,
-            memory_bytes: self
-                .small_memory
-                .map_or(u64::MAX, |memory| memory.node_bytes),
+            memory_bytes: self.small_memory.unwrap_or(u64::MAX),
             flipped: BTreeMap::new(),
             next,
+            serves_old_levels: self.migrates_at.is_some_and(|at| self.now < at),
             ruined: None,
         };
         node.start(self.seed, self.now);

@@ -2,7 +2,7 @@
 
 use super::filter::{ANY, Filter};
 use super::rows::excerpt;
-use super::{SEARCH_TIME_MAX, Visitor, needs_upgrade};
+use super::{SEARCH_TIME_MAX, Visitor};
 use crate::machine::{Cause, Causes, Query, QueueView, Rule};
 use askama::Template;
 use axum::response::Response;
@@ -72,32 +72,29 @@ pub(super) struct Table<'a> {
 }
 
 impl<'a> Table<'a> {
-    /// Groups the jobs of a queue until a deadline. Returns `None` if the cluster is too old for that.
+    /// Groups the jobs of a queue until a deadline.
     pub(super) async fn load(
         visit: &'a Visitor,
         queue: &'a Name,
         deadline: Instant,
-    ) -> Result<Option<Self>, Error> {
+    ) -> Result<Self, Error> {
         let query = |after| {
             let queue = queue.clone();
             visit.search(Query::Causes { queue, after })
         };
-        let (mut causes, mut next) = match query(None).await {
-            Err(error) if needs_upgrade(&error) => return Ok(None),
-            answer => answer?.causes()?,
-        };
+        let (mut causes, mut next) = query(None).await?.causes()?;
         while next.is_some() && Instant::now() < deadline {
             let (part, after) = query(next).await?.causes()?;
             causes.merge(part);
             next = after;
         }
-        Ok(Some(Self {
+        Ok(Self {
             visit,
             queue,
             causes,
             omitted: 0,
             is_complete: next.is_none(),
-        }))
+        })
     }
 
     /// Keeps only the causes with the most jobs.
@@ -145,8 +142,7 @@ fn kinds(cause: &Cause) -> String {
 struct Page<'a> {
     queue: &'a QueueView,
     failures: Html,
-    /// Whether the browser keeps its table, because grouping is too expensive to repeat every second.
-    is_update: bool,
+    /// `None` in an update of the page. The browser keeps its table, because grouping is too expensive to repeat every second.
     table: Option<Html>,
 }
 
@@ -155,12 +151,11 @@ pub(super) async fn show(visit: Visitor, Path(name): Path<Name>) -> Result<Respo
     let table = if visit.is_update {
         None
     } else {
-        Table::load(&visit, &name, Instant::now() + SEARCH_TIME_MAX).await?
+        Some(Table::load(&visit, &name, Instant::now() + SEARCH_TIME_MAX).await?)
     };
     let page = Page {
         queue: &queue,
         failures: Failures::summary(&queue),
-        is_update: visit.is_update,
         table: table.as_ref().map(Html::of),
     };
     let json = [format!("/v1/queues/{name}/causes")];

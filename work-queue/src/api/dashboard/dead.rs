@@ -37,8 +37,7 @@ pub(super) struct Start {
 struct Section<'a> {
     queue: &'a Name,
     failures: Html,
-    /// `None` if the cluster is too old to group jobs.
-    table: Option<Html>,
+    table: Html,
 }
 
 #[derive(Template)]
@@ -76,11 +75,10 @@ async fn sections<'a>(
     let mut sections = Vec::new();
     for (queue, _) in queues.iter().take(QUEUES_MAX) {
         let table = Table::load(visit, &queue.name, deadline).await?;
-        let table = table.map(|table| Html::of(&table.truncated(CAUSES_MAX)));
         sections.push(Section {
             queue: &queue.name,
             failures: Failures::summary(queue),
-            table,
+            table: Html::of(&table.truncated(CAUSES_MAX)),
         });
         if Instant::now() >= deadline {
             break;

@@ -94,13 +94,7 @@ impl Page<'_> {
 
     /// Returns the error that the page shows prominently, and nowhere else. A completed job has none.
     fn error(&self) -> &str {
-        // Below machine level 4, the error of a dead job is its reason, which quotes the last attempt.
-        let quoted = self.job.attempts.last().map(|attempt| &*attempt.error);
-        let quoted = quoted.filter(|error| !error.is_empty() && self.job.state == State::Dead);
-        match quoted {
-            Some(error) if self.job.last_error.is_empty() => error,
-            _ => self.job.error(),
-        }
+        self.job.error()
     }
 
     /// Returns the last attempt with an error, unless the job has been completed since.
@@ -137,8 +131,7 @@ impl Page<'_> {
 
     /// Returns the number of attempts that the cluster has counted, but not kept.
     fn omitted_attempts(&self) -> usize {
-        let last = self.job.attempts.last().map_or(0, |attempt| attempt.number);
-        (self.job.attempt_count.max(last) as usize).saturating_sub(self.job.attempts.len())
+        (self.job.attempt_count as usize).saturating_sub(self.job.attempts.len())
     }
 
     /// Returns the numbers of attempts and the end of their log, latest first. Equal logs appear once, and that of the last

@@ -49,11 +49,8 @@ struct Actions {
 impl Actions {
     fn of(queue: &QueueView, filter: &Filter, scan: &Scan<'_>) -> Result<Self, Error> {
         let parsed = filter.parsed()?;
-        // An old cluster retries by error, and can select by nothing else of a search.
-        let is_known = parsed.payload_contains.is_none() && parsed.origin.is_none();
         let have_all_moved = queue.held_dead == 0 && queue.counts.dead > 0;
-        let is_unselectable = scan.is_loose || (scan.is_old && !is_known);
-        if is_unselectable || (parsed.state == Some(State::Dead) && have_all_moved) {
+        if scan.is_loose || (parsed.state == Some(State::Dead) && have_all_moved) {
             return Ok(Self::default());
         }
         Ok(Self {
@@ -66,8 +63,7 @@ impl Actions {
                 parsed.state,
                 None | Some(State::Dead | State::Ready | State::Delayed)
             ),
-            can_cancel: !scan.is_old
-                && !matches!(parsed.state, Some(State::Completed | State::Cancelled)),
+            can_cancel: !matches!(parsed.state, Some(State::Completed | State::Cancelled)),
         })
     }
 }

@@ -33,7 +33,7 @@ use axum::routing::{get, post};
 use http::header::ACCEPT;
 use http::request::Parts;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quorate_core::error::{Code, Error};
+use quorate_core::error::Error;
 use quorate_core::runtime::dashboard::{Dashboard, Visit};
 use quorate_core::types::Name;
 use serde::Deserialize;
@@ -220,9 +220,4 @@ fn class(state: &impl serde::Serialize) -> &'static str {
 
 fn no_such_action() -> Error {
     Error::not_found("there is no such action")
-}
-
-/// Whether a query has failed because the cluster does not know it yet.
-fn needs_upgrade(error: &Error) -> bool {
-    matches!(error.code, Code::LevelNotActive | Code::Unimplemented)
 }

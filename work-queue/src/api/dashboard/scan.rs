@@ -5,7 +5,7 @@
 
 use super::filter::{EXACT, Filter, LOOSE};
 use super::rows::{inputs, unescaped};
-use super::{ROWS, SEARCH_TIME_MAX, Visitor, by_state, needs_upgrade};
+use super::{ROWS, SEARCH_TIME_MAX, Visitor, by_state};
 use crate::machine::types::JobFilter;
 use crate::machine::{JobId, JobView, NewJob, Query, QueueView, limits};
 use askama::Template;
@@ -36,8 +36,6 @@ pub(super) struct Scan<'a> {
     is_update: bool,
     started: Instant,
     queries: usize,
-    /// Whether this process compares the jobs, because the cluster is too old to search.
-    pub(super) is_old: bool,
     /// Whether this process compares the payloads, as [`LOOSE`] describes.
     pub(super) is_loose: bool,
     /// The jobs that match.
@@ -69,7 +67,6 @@ impl<'a> Scan<'a> {
             is_update: visit.is_update && filter.is_search(),
             started: Instant::now(),
             queries: 0,
-            is_old: false,
             is_loose: filter.matching == LOOSE && !filter.search.is_empty(),
             jobs: Vec::new(),
         })
@@ -126,7 +123,7 @@ impl<'a> Scan<'a> {
             counts.filter(|(state, _)| self.parsed.state.is_none_or(|own| own == *state));
         let is_few = selected.map(|(_, count)| count).sum::<u64>() <= LOOSE_JOBS_MAX;
         let is_open = !self.filter.search.is_empty() && self.filter.matching != EXACT;
-        is_few && is_open && !self.is_loose && !self.is_old
+        is_few && is_open && !self.is_loose
     }
 
     /// Returns the filter with which the list continues.
@@ -169,47 +166,20 @@ impl<'a> Scan<'a> {
         after: Option<JobId>,
     ) -> Result<(Vec<JobView>, Option<JobId>), Error> {
         self.queries += 1;
-        if !self.is_old {
-            let mut filter = self.parsed.clone();
-            let mut limit = self.room();
-            if self.is_loose {
-                filter.payload_contains = None;
-                limit = limits::PAGE_MAX;
-            }
-            match visit
-                .search(Query::jobs(queue.clone(), filter, after, limit))
-                .await
-            {
-                // Only the cluster knows the causes.
-                Err(error) if needs_upgrade(&error) && self.parsed.cause.is_none() => {
-                    self.is_old = true;
-                }
-                answer => return answer?.jobs(),
-            }
+        let mut filter = self.parsed.clone();
+        let mut limit = self.room();
+        if self.is_loose {
+            filter.payload_contains = None;
+            limit = limits::PAGE_MAX;
         }
-        let query = Query::Jobs {
-            queue: queue.clone(),
-            state: self.parsed.state,
-            label: self.parsed.label.clone(),
-            after,
-            limit: limits::PAGE_MAX,
-        };
-        visit.query(query).await?.jobs()
+        let query = Query::jobs(queue.clone(), filter, after, limit);
+        visit.search(query).await?.jobs()
     }
 
-    /// Whether a job of a page passes the parts of the filter that the cluster has not applied.
+    /// Whether a job of a page passes the part of the filter that the cluster has not applied.
     fn matches(&self, job: &JobView) -> bool {
-        let filter = &self.parsed;
         let has_text = |text: &str| has_text(&job.job, &text.to_lowercase());
-        let has_payload = || filter.payload_contains.as_deref().is_none_or(has_text);
-        if !self.is_old {
-            return !self.is_loose || has_payload();
-        }
-        let origin = job.origin.as_ref().map(|origin| &origin.queue);
-        let has_error = |text: &str| job.error().contains(text) || job.dead_reason.contains(text);
-        (filter.origin.is_none() || filter.origin.as_ref() == origin)
-            && filter.error_contains.as_deref().is_none_or(has_error)
-            && has_payload()
+        !self.is_loose || self.parsed.payload_contains.as_deref().is_none_or(has_text)
     }
 
     /// Returns the end of the list, which has the address `page`.

@@ -34,8 +34,7 @@ impl Queues {
         method: &str,
     ) -> Result<RequestContext, Error> {
         let mut caller = grpc_mutation(request, method)?;
-        self.0
-            .apply_key_ttl(&mut caller, request.metadata().as_ref())?;
+        Api::apply_key_ttl(&mut caller, request.metadata().as_ref())?;
         Ok(caller)
     }
 

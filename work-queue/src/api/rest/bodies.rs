@@ -61,7 +61,7 @@ bodies! {
         #[schema(pattern = "^[^=]+=")] label: Option<String>,
         /// Only jobs whose last error, or whose reason for being dead, contains this text.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
-        /// Only the jobs of the cause with this ID. This and the next two members need machine level 4.
+        /// Only the jobs of the cause with this ID.
         #[schema(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
         /// Only jobs whose payload contains this text, in any case.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
@@ -75,7 +75,7 @@ bodies! {
         #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1)] rate: Option<u32>,
         /// Another queue, in which the jobs get new IDs.
         to: Option<Name>,
-        /// Returns dead letters to the queues in which they have died. `origin` without `to` implies it. Needs machine level 4.
+        /// Returns dead letters to the queues in which they have died. `origin` without `to` implies it.
         #[serde(default)] to_origin: bool,
         /// Only counts the jobs.
         #[serde(default)] dry_run: bool,
@@ -98,9 +98,9 @@ bodies! {
         state: Option<State>,
         /// Only jobs with this label, as `key=value`.
         #[schema(pattern = "^[^=]+=")] label: Option<String>,
-        /// Only jobs whose last error, or whose reason for being dead, contains this text. Needs machine level 4.
+        /// Only jobs whose last error, or whose reason for being dead, contains this text.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
-        /// Only the jobs of the cause with this ID. This and the next two members need machine level 4.
+        /// Only the jobs of the cause with this ID.
         #[schema(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
         /// Only jobs whose payload contains this text, in any case.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,
@@ -168,11 +168,11 @@ bodies! {
         #[schema(max_items = 1000)] items: Vec<ItemIn>,
         /// Whether more items follow in other requests.
         #[serde(default)] open: bool,
-        /// Overrides parameters, in each stage that declares them. Needs machine level 3.
+        /// Overrides parameters, in each stage that declares them.
         #[serde(default)] params: BTreeMap<String, String>,
-        /// This stage and the later ones take no results from the cache. Needs machine level 3.
+        /// This stage and the later ones take no results from the cache.
         from: Option<Name>,
-        /// Whether a completed run with the same key gives it to a new run, instead of being returned. Needs machine level 3.
+        /// Whether a completed run with the same key gives it to a new run, instead of being returned.
         #[serde(default)] again: bool,
     }
 
@@ -219,7 +219,7 @@ bodies! {
         /// Maximum number of leases, from 1 to 1000. Default 1. With `temporary_ms`, 0 only creates or renews the queue.
         #[serde(default, deserialize_with = "integer")] #[schema(minimum = 0, maximum = 1000)] max: Option<u32>,
         /// Creates the queue as a temporary one, or renews it. It is removed with its jobs after this time without a request for
-        /// work. Needs machine level 3.
+        /// work.
         #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1, maximum = 86_400_000)]
         temporary_ms: Option<u64>,
         /// Duration of each lease. Defaults to the queue's setting.
@@ -491,9 +491,9 @@ queries! {
         state: Option<State>,
         /// Only jobs with this label, as `key=value`.
         #[param(pattern = "^[^=]+=")] label: Option<String>,
-        /// Only jobs whose last error, or whose reason for being dead, contains this text. Needs machine level 4.
+        /// Only jobs whose last error, or whose reason for being dead, contains this text.
         #[param(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
-        /// Only the jobs of the cause with this ID. This and the next two parameters need machine level 4.
+        /// Only the jobs of the cause with this ID.
         #[param(value_type = Option<String>, pattern = "^[0-9a-f]{12}$")] cause: Option<Arc<str>>,
         /// Only jobs whose payload contains this text, in any case.
         #[param(value_type = Option<String>, min_length = 1, max_length = 1024)] payload_contains: Option<Arc<str>>,

@@ -29,7 +29,7 @@ impl<B: FromRequest<Api, Rejection = Error>> FromRequest<Api> for Received<B> {
     async fn from_request(request: Request, api: &Api) -> Result<Self, Error> {
         let traceparent = header(request.headers(), "traceparent")?.map(Arc::from);
         let (request, mut caller) = identify(request).await?;
-        api.apply_key_ttl(&mut caller, request.headers())?;
+        Api::apply_key_ttl(&mut caller, request.headers())?;
         let body = B::from_request(request, api).await?;
         let api = api.clone();
         let call = Call {

@@ -69,7 +69,7 @@ shows! {
         oldest_age_ms: u64,
         /// The rules that hold the ready jobs back or, if none is ready, the delayed and blocked jobs.
         waiting: Vec<Waiting> = all(queue.waiting),
-        /// When the next dead job is removed at the latest. This and the next two members need machine level 4.
+        /// When the next dead job is removed at the latest.
         dead_removed_at: Option<Instant> = queue.dead_removed_at.map(Instant),
         /// Whether a queue names this one as its `dead_letter`.
         is_dead_letter_queue: bool,
@@ -212,7 +212,7 @@ shows! {
         losses: u32,
         /// Number of times that it was returned to the queue.
         releases: u32,
-        /// Number of attempts that have begun. This and the next two members need machine level 4.
+        /// Number of attempts that have begun.
         attempt_count: u32,
         /// Why the job has failed last; empty if it has not, or is completed.
         #[schema(value_type = String)] last_error: Arc<str>,
@@ -322,7 +322,7 @@ shows! {
         deadline_ms: u64 = lease.lease_ms,
         /// The time limit of this attempt, counted from the grant. The lease is then revoked, and the attempt fails.
         #[serde(skip_serializing_if = "Option::is_none")] timeout_ms: Option<u64>,
-        /// True if the job is dead when this attempt fails, and otherwise absent. Needs machine level 4.
+        /// True if the job is dead when this attempt fails, and otherwise absent.
         #[serde(skip_serializing_if = "std::ops::Not::not")] #[schema(required = false)] last_attempt: bool,
         #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>> = lease.labels.into_iter().collect(),
         #[serde(flatten)] checkpoint: LastCheckpoint = to_fields(lease.checkpoint, true).into(),

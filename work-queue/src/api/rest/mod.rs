@@ -10,7 +10,6 @@ mod json;
 mod leases;
 mod pipelines;
 mod routes;
-mod settings;
 mod uploads;
 
 pub(super) use blobs::{BlobStore, download};
@@ -117,7 +116,6 @@ fn openapi() -> OpenApi {
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
     openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
     let components = openapi.components.get_or_insert_default();
-    remove_default_of_max_bytes(components);
     make_dedupe_nullable(components);
     inline_schemas(components);
     openapi
@@ -139,15 +137,6 @@ fn key_ttl() -> Parameter {
         ))
         .schema(Some(schema))
         .build()
-}
-
-/// The default of `max_bytes` depends on the cluster. A generated client would send the one in the document as a quota.
-fn remove_default_of_max_bytes(components: &mut Components) {
-    if let Some(RefOr::T(Schema::Object(settings))) = components.schemas.get_mut("QueueSettings")
-        && let Some(RefOr::T(Schema::Object(max_bytes))) = settings.properties.get_mut("max_bytes")
-    {
-        max_bytes.default = None;
-    }
 }
 
 /// A generated Java client reads `null` for a `oneOf` only if that is one of its own alternatives.

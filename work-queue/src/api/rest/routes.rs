@@ -8,7 +8,6 @@ use super::json::{
 };
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
-use super::settings::Lenient;
 use crate::api::Api;
 use crate::blobs::remote::{NewUpload, UploadTarget};
 use crate::check::{range, within};
@@ -88,7 +87,7 @@ routes! {
         get "/v1/queues/{queue}" get_queue (queue: Name) -> 200 Queue: |call|
             call.show(Query::Queue { queue }, Answer::queue).await;
         /// Creates a queue or replaces its settings.
-        put "/v1/queues/{queue}" configure_queue (queue: Name) {settings: Lenient<Settings>} -> 200 Queue: |call|
+        put "/v1/queues/{queue}" configure_queue (queue: Name) {settings: Json<Settings>} -> 200 Queue: |call|
             call.change(Command::Configure { queue: queue.clone(), settings: settings.into() }, Query::Queue { queue }, Answer::queue).await;
         /// Deletes a queue. Fails unless all of its jobs are final.
         delete "/v1/queues/{queue}" delete_queue (queue: Name) -> 204 (): |call| {
@@ -107,7 +106,7 @@ routes! {
         /// Cancels all jobs that are ready, delayed or blocked.
         post "/v1/queues/{queue}/purge" purge_queue (queue: Name) -> 200 Count: |call|
             call.reply(Command::Purge { queue }, Reply::count).await;
-        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause. Needs machine level 4.
+        /// Groups the dead and retrying jobs of a queue, and its dead letters, by cause.
         get "/v1/queues/{queue}/causes" list_causes (queue: Name) [query: CausesQuery] -> 200 Causes: |call|
             call.show(Query::Causes { queue, after: page_start(query.page_token)? }, Answer::causes).await;
         /// Makes failed jobs ready again, or moves jobs to another queue.
@@ -135,7 +134,7 @@ routes! {
         };
         /// Adds a copy of a job to each temporary queue that is called `name` or `name.SUFFIX`, where SUFFIX has no dot.
         ///
-        /// Skips full queues, and creates none. The job has no `batch`, `dedupe_key` or `depends_on`. Needs machine level 3.
+        /// Skips full queues, and creates none. The job has no `batch`, `dedupe_key` or `depends_on`.
         post "/v1/broadcasts/{name}" broadcast (name: Name) {body: Json<JobIn>} -> 200 Count: |call|
             call.reply(Command::Broadcast { name, job: body.into_job()? }, Reply::count).await;
         /// Lists the jobs of a queue in the order of their IDs.
@@ -163,7 +162,7 @@ routes! {
         /// session. The wait counts toward `deadline_ms`, so after a long wait, send a heartbeat before you start the job.
         post "/v1/queues/{queue}/leases" lease (queue: Name) {body: Json<LeaseIn>} -> 200 Leased: |call|
             call.lease(queue, body).await;
-        /// Waits until the worker would get a job in one of several queues. Changes nothing. Needs machine level 3.
+        /// Waits until the worker would get a job in one of several queues. Changes nothing.
         post "/v1/leases/wait" wait_for_work {body: Json<WaitForWork>} -> 200 ReadyQueues: |call| {
             let WaitForWork { queues, worker, session, provides, wait_ms } = body;
             let query = Query::WaitForWork { queues, worker: worker.into(), session, provides: provides.into(), wait_ms };
@@ -272,7 +271,7 @@ routes! {
         /// Removes the cached results of a pipeline, its final runs, and their jobs. Unfinished runs continue.
         ///
         /// The cleanup of the blob store deletes their files after the keep time. A repeated request cleans the pipeline again, even
-        /// with the same `Idempotency-Key`. Needs machine level 3.
+        /// with the same `Idempotency-Key`.
         post "/v1/pipelines/{pipeline}/clean" clean_pipeline (pipeline: Name) -> 204 (): |call| {
             call.api.clean_pipeline(&call.caller, pipeline).await?;
             Ok(JsonResponse(StatusCode::NO_CONTENT, ()))

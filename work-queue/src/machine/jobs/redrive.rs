@@ -1,6 +1,6 @@
 //! `Redrive` and `RedriveListed`, which make failed jobs ready again or move jobs to another queue.
 //!
-//! A `Redrive` selects its jobs itself. For the filters of machine level 4, a node searches the jobs and lists them, because payloads
+//! A `Redrive` selects its jobs itself. For filters by error, cause, payload or origin, a node searches the jobs and lists them, because payloads
 //! are not in memory, and because causes and reasons are not replicated behavior.
 
 use super::dead_letters::{can_move, demand};

@@ -7,16 +7,17 @@
 //! The limit on the size applies when a run ends. If each completion applied it, a large run would evict each entry just before
 //! its job asks for it.
 //!
-//! From machine level 4 on, that limit *evicts* a result instead of removing it. The entry gives up its files, and keeps their names
+//! That limit *evicts* a result instead of removing it. The entry gives up its files, and keeps their names
 //! and hashes. A client that has the files in its directory of results can still let the job count as done.
 
+use crate::machine::replay;
 use crate::machine::space::blobs::Folder;
 use crate::machine::state::outcome::CompletionRow;
 use crate::machine::state::rows::PAIR_MEMORY;
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{
     Answer, Blob, CacheAction, CacheKey, CacheLookup, CacheNote, Command, Completion, Item, JobId,
-    PipelineSpec, Reply, RunId, Settlement, blobs_bytes, limits,
+    PipelineSpec, Reply, RunId, Settlement, blobs_bytes,
 };
 use crate::machine::workers::settle::LeaseEnd;
 use quorate_core::table::Table;
@@ -405,7 +406,7 @@ impl QueueStateMachine {
             return false;
         };
         let entry = self.remove_entry(&key);
-        let keeps_hashes = ctx.level >= limits::ABSENT_FILES_LEVEL && key.queue.is_some();
+        let keeps_hashes = replay::keeps_evicted_hashes(ctx.level) && key.queue.is_some();
         if let Some(mut entry) = entry.filter(|_| keeps_hashes) {
             entry.is_evicted = true;
             entry.files.retain(is_upload);

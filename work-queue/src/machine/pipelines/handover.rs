@@ -13,6 +13,7 @@ use super::pipeline::{ItemKey, Purpose, StageLink};
 use super::run::count_duplicates;
 use crate::machine::planted::{self, Bug};
 use crate::machine::queues::quota::Demand;
+use crate::machine::replay;
 use crate::machine::state::rows::{Job, JobLinks, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{
@@ -412,10 +413,11 @@ impl QueueStateMachine {
         let forgets = planted::is_active(Bug::EmittedAgain) && job.attempts() > 1 && first == 0;
         let first = if forgets { link.emitted } else { first };
         let (duplicates, emitted) = count_duplicates(link.emitted, first, items.len())?;
-        let (inherited, level) = (job.item().labels, ctx.level);
+        let inherited = job.item().labels;
+        let level = ctx.level;
         let counted = |labels: &[(Arc<str>, Arc<str>)]| {
             let keys = labels.iter().map(|(key, _)| key);
-            keys.filter(|key| !Item::is_origin(key, level)).count()
+            keys.filter(|key| !replay::is_origin(level, key)).count()
         };
         let mut plan = Plan::new(&spec, self.pipelines.run(run).traceparent.clone());
         let (link, queue) = (link.clone(), job.queue);

@@ -8,6 +8,7 @@ use super::handover::Plan;
 use super::pipeline::{ItemKey, Purpose, RunJob, RunRow, StageRow};
 use crate::machine::advance::Alarm;
 use crate::machine::jobs::dedupe::WindowKey;
+use crate::machine::replay;
 use crate::machine::state::index::adjust;
 use crate::machine::state::rows::{Job, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine, Sweep};
@@ -56,7 +57,7 @@ impl QueueStateMachine {
         let mut compared = 0;
         let reply = self.check_and_start_run(ctx, name, new, &mut compared);
         // The steps are taken afterwards, so that a run can start even if its checks need the whole budget.
-        if ctx.level >= limits::DISK_LEVEL {
+        if replay::charges_run_checks(ctx.level) {
             self.steps_left = self.steps_left.saturating_sub(compared);
         }
         reply
@@ -88,7 +89,7 @@ impl QueueStateMachine {
                     "key: run {id} has the same key and other parameters; use another key, or cancel that run"
                 );
                 // A key with a window is that of a watcher, which asks for all of its runs again at each start.
-                if ctx.level >= limits::DISK_LEVEL && new.key_window_ms.is_none() {
+                if replay::records_repeated_requests(ctx.level) && new.key_window_ms.is_none() {
                     self.run_mut(id).requested = Some(ctx.time);
                 }
                 return Ok(Reply::Run(id, true));

@@ -164,7 +164,7 @@ impl QueueStateMachine {
             eta_ms: eta_ms.filter(|_| state == RunState::Running),
             revision: run.revision,
             requested: run.requested,
-            fingerprint: self.values.is_active().then_some(run.fingerprint),
+            fingerprint: Some(run.fingerprint),
             params: run.params.clone(),
             absent_files: run.absent_files.clone(),
         }

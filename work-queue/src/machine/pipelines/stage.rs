@@ -12,6 +12,7 @@ use super::handover::{ItemInTransit, Plan, new_job};
 use super::item::ItemRow;
 use super::pipeline::{ItemKey, Purpose, RunJob};
 use crate::machine::planted::{self, Bug};
+use crate::machine::replay;
 use crate::machine::state::index::adjust;
 use crate::machine::state::rows::{Job, JobFlags, count_mut};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
@@ -169,7 +170,7 @@ impl QueueStateMachine {
             let input = first.label(Item::INPUT);
             let is_one_input = items.iter().all(|(_, it)| it.label(Item::INPUT) == input);
             let mut labels = first.labels.clone();
-            labels.retain(|(key, _)| is_one_input || !Item::is_origin(key, ctx.level));
+            labels.retain(|(key, _)| is_one_input || !replay::is_origin(ctx.level, key));
             let job = self.add_combining_job(ctx, (id, index), path.clone(), labels);
             Purpose::Group(job)
         } else {

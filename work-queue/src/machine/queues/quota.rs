@@ -2,6 +2,7 @@
 
 use super::keys::Keys;
 use crate::machine::planted::{self, Bug};
+use crate::machine::replay;
 use crate::machine::state::index::QueueIndex;
 use crate::machine::state::rows::QueueId;
 use crate::machine::state::store::QueueStateMachine;
@@ -63,18 +64,21 @@ impl QueueStateMachine {
     pub(in crate::machine) fn quota_of_stage<'a>(&'a self, name: &'a Name) -> Quota<'a> {
         let queue = self.names.get(name);
         let mut quota = queue.map_or_else(|| self.quota_of_new_queue(name), |it| self.quota(*it));
-        if self.values.is_active() {
+        if replay::limits_stages(&self.values) {
             quota.max_bytes = quota.settings.byte_quota().unwrap_or(STAGE_BYTES_MAX);
         }
         quota
     }
 
-    /// Returns the settings of a queue that is created without a configuration. They depend on whether its data is on disk.
+    /// Returns the settings of a queue that is created without a configuration.
     pub(in crate::machine) fn default_settings(&self) -> &'static Settings {
-        static DEFAULTS: LazyLock<[Settings; 2]> = LazyLock::new(|| {
-            [1, limits::DISK_LEVEL].map(|level| Settings::default().at_level(level))
-        });
-        &DEFAULTS[usize::from(self.values.is_active())]
+        static DEFAULT: LazyLock<Settings> = LazyLock::new(Settings::default);
+        static WITH_QUOTA: LazyLock<Settings> = LazyLock::new(Settings::with_first_quota);
+        if replay::has_default_quota(&self.values) {
+            &WITH_QUOTA
+        } else {
+            &DEFAULT
+        }
     }
 }
 

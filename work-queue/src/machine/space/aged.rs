@@ -1,9 +1,10 @@
 //! Dead jobs that outlast their first day, in a queue that sets no retention. `EvictAged` removes them.
 //!
-//! Before machine level 4, such a job is removed after a day. From then on it becomes *aged* at that time, and stays until
+//! Such a job becomes *aged* after a day, and stays until
 //! [`limits::DEAD_RETENTION_MS`] without being in the way of a new job: its dedupe key is free, it does not count against the quotas
 //! of its queue, and it is removed early if those or the memory are needed.
 
+use crate::machine::replay;
 use crate::machine::state::rows::{Job, JobFlags, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{Command, JobId, Reply, State, limits};
@@ -43,7 +44,7 @@ impl QueueStateMachine {
     pub(in crate::machine) fn end_retention(&mut self, ctx: &mut Ctx<'_>, id: JobId) {
         let job = self.job(id);
         let queue = job.queue;
-        let becomes_aged = ctx.level >= limits::OUTAGE_LEVEL
+        let becomes_aged = replay::ages_dead_jobs(ctx.level)
             && !job.flags.has(JobFlags::AGED)
             && job.is_worth_keeping()
             && self.queue(queue).settings.ages_dead_jobs();
@@ -85,7 +86,7 @@ impl QueueStateMachine {
         (jobs, index.held_bytes - index.aged_bytes)
     }
 
-    /// Returns when a job is removed at the latest from machine level 4 on, or `None` if its retention has not started.
+    /// Returns when a job is removed at the latest, or `None` if its retention has not started.
     pub(in crate::machine) fn removal_time(&self, job: &Job) -> Option<LogTime> {
         let settings = &self.queue(job.queue).settings;
         let kept_ms = if job.is_worth_keeping() && settings.ages_dead_jobs() {

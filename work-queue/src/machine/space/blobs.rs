@@ -131,7 +131,7 @@ pub(in crate::machine) struct FolderRow {
     unused_since: Option<LogTime>,
     /// When the row is removed.
     expires: LogTime,
-    /// Whether it may be deleted without a keep time. Always false at machine level 1.
+    /// Whether it may be deleted without a keep time.
     is_freed: bool,
 }
 

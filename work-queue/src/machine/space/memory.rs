@@ -17,8 +17,7 @@ use crate::machine::planted::{self, Bug};
 use crate::machine::state::execution::{EXECUTION_MEMORY, ExecutionState};
 use crate::machine::state::rows::{Job, JobFlags};
 use crate::machine::state::store::QueueStateMachine;
-use crate::machine::types::{Command, State, limits};
-use quorate_core::machine::StateMachine as _;
+use crate::machine::types::{Command, State};
 use quorate_core::pressure::Pressure;
 use quorate_core::types::LogTime;
 
@@ -85,12 +84,8 @@ impl QueueStateMachine {
     pub(in crate::machine) fn next_relief(
         &self,
         time: LogTime,
-        level: u16,
         pressure: Pressure,
     ) -> Option<Command> {
-        if level < limits::OUTAGE_LEVEL {
-            return pressure.is_low().then(|| self.release_memory(time))?;
-        }
         let hold = pressure.stays_low();
         if hold != self.header.holds_dead_letters {
             return Some(Command::HoldDeadLetters { hold });
@@ -134,16 +129,6 @@ impl QueueStateMachine {
             HISTORY_AGE_MIN_MS
         };
         self.next_shortening(LogTime(time.0.saturating_sub(age_ms)), budget_bytes)
-    }
-
-    /// Implements `StateMachine::transient_bytes`. While that part is small, the leader starts work above its usual threshold. Before
-    /// level 4, dead letters would then fill the room that the upgrade needs, so everything counts.
-    pub(in crate::machine) fn transient_memory(&self, level: u16) -> u64 {
-        if level < limits::OUTAGE_LEVEL {
-            self.memory_bytes()
-        } else {
-            self.footprint.transient
-        }
     }
 
     /// Implements `StateMachine::advances_work`.

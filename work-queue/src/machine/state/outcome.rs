@@ -15,7 +15,7 @@ pub(in crate::machine) struct CompletionRow {
     pub(in crate::machine) outputs: Vec<Blob>,
     pub(in crate::machine) log: Option<Box<Blob>>,
     pub(in crate::machine) handover: Option<Box<Handover>>,
-    /// Whether the job has given up its files, see `intermediate`. Always false at machine level 1.
+    /// Whether the job has given up its files, see `intermediate`.
     pub(in crate::machine) is_freed: bool,
 }
 

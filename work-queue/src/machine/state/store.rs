@@ -127,7 +127,7 @@ pub struct QueueStateMachine {
     pub(in crate::machine) pipelines: Pipelines,
     pub(in crate::machine) cache: Cache,
     pub(in crate::machine) folders: Folders,
-    /// The payloads, results, checkpoints and log tails, from machine level 2 on. The replica adds them to snapshots.
+    /// The payloads, results, checkpoints and log tails. The replica adds them to snapshots.
     pub(in crate::machine) values: Values,
 
     // Data derived from the above.

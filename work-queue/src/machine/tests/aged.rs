@@ -56,7 +56,7 @@ fn the_settings_decide_how_long_a_dead_job_stays_and_survive_a_round_trip() {
             Some(30 * DAY_MS),
             30 * DAY_MS,
         ),
-        // A program of an earlier version has read the defaults, and changed only `retention_ms`.
+        // A program has read the defaults, and changed only `retention_ms`.
         (with(10_000, Some(14 * DAY_MS)), None, 10_000),
         (explicit, None, 14 * DAY_MS),
     ] {

@@ -548,22 +548,3 @@ fn a_reference_from_outside_the_run_keeps_an_intermediate_file() {
         assert_eq!(world.deleted(), "filter joined");
     }
 }
-
-#[test]
-fn freeing_intermediate_files_needs_machine_level_2() {
-    let spec = PipelineSpec {
-        free_intermediate_files: true,
-        ..PipelineSpec::default()
-    };
-    let mut command = Command::PutPipeline {
-        pipeline: name("p"),
-        spec: spec.into(),
-    };
-    let error = crate::check::at_level(&mut command, 1).unwrap_err();
-    assert!(
-        error
-            .detail
-            .contains("free_intermediate_files needs machine level 2")
-    );
-    crate::check::at_level(&mut command, 2).unwrap();
-}

@@ -220,11 +220,10 @@ fn low_memory_evicts_entries_after_the_final_jobs() {
     rig.complete_next(Store, 0);
     rig.pass(60_000);
     for rows in [1, 0] {
-        rig.run(rig.machine.release_memory(rig.now).unwrap())
-            .unwrap();
+        rig.run(rig.machine.cache.next_eviction().unwrap()).unwrap();
         assert_eq!(rig.machine.cache.rows.len(), rows);
     }
-    assert_eq!(rig.machine.release_memory(rig.now), None);
+    assert_eq!(rig.machine.cache.next_eviction(), None);
 }
 
 #[test]

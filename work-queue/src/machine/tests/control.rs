@@ -319,7 +319,7 @@ fn the_oldest_completed_jobs_above_the_limit_are_removed_and_dead_ones_stay() {
 fn when_memory_runs_low_only_completed_jobs_are_removed_and_the_oldest_ones_first() {
     let mut rig = Rig::new();
     let ids = rig.enqueue(vec![job("a"), job("b"), job("c"), job("d")]);
-    assert_eq!(rig.machine.release_memory(rig.now), None);
+    assert_eq!(rig.machine.next_eviction(rig.now), None);
     let leases = rig.lease(None, 3).1;
     let dead = Settlement::Fail(Failure::dead("no"));
     rig.settle(leases[0].id, dead).unwrap();
@@ -329,7 +329,7 @@ fn when_memory_runs_low_only_completed_jobs_are_removed_and_the_oldest_ones_firs
     }
     let before = rig.machine.memory_bytes();
     assert_eq!(
-        rig.machine.release_memory(rig.now),
+        rig.machine.next_eviction(rig.now),
         None,
         "a worker may repeat a settlement"
     );
@@ -340,9 +340,9 @@ fn when_memory_runs_low_only_completed_jobs_are_removed_and_the_oldest_ones_firs
     assert!(rig.machine.memory_bytes() < before);
     assert_eq!(code(rig.ask(Query::Job { job: ids[1] })), Code::NotFound);
     assert_eq!(rig.view(ids[2]).state, State::Completed);
-    let rest = rig.machine.release_memory(rig.now).unwrap();
+    let rest = rig.machine.next_eviction(rig.now).unwrap();
     assert_eq!(rig.run(rest), Ok(Reply::Count(1)));
-    assert_eq!(rig.machine.release_memory(rig.now), None);
+    assert_eq!(rig.machine.next_eviction(rig.now), None);
     let states = [ids[0], ids[3]].map(|id| rig.view(id).state);
     assert_eq!(states, [State::Dead, State::Ready]);
 }

@@ -1,6 +1,6 @@
-//! Proves how definitions and runs of edition 2 are validated and started, and that they need machine level 3.
+//! Proves how definitions and runs of edition 2 are validated and started.
 
-use super::cache::{completion, file, lookup};
+use super::cache::{completion, file};
 use super::pipelines::{PIPELINE, item, items};
 use super::*;
 use serde_json::{Value, json};
@@ -125,59 +125,12 @@ fn the_check_fills_in_the_defaults_once() {
 }
 
 #[test]
-fn each_new_command_and_field_needs_machine_level_3() {
-    let start = |edit: fn(&mut NewRun)| {
-        let (pipeline, mut run) = (name(PIPELINE), Box::<NewRun>::default());
-        edit(&mut run);
-        Command::StartRun { pipeline, run }
-    };
-    let settlement = Settlement::Complete(completion(CacheAction::Bypass, 0, 1));
-    let settle = vec![Settle {
-        lease: LeaseId(1),
-        session: None,
-        settlement,
-    }];
-    for mut command in [
-        put(json!({"edition": 2}), json!({})),
-        put(json!({}), json!({"publish": true, "emits": true})),
-        put(json!({}), json!({"kind": "join", "by": "input"})),
-        start(|it| it.again = true),
-        start(|it| it.from = Some(name("a"))),
-        start(|it| it.params = [("n".into(), "1".into())].into()),
-        Command::Settle { settle, then: None },
-        Command::CleanPipeline {
-            pipeline: name(PIPELINE),
-        },
-        Command::EvictCache { max: 1 },
-        temporary::declare("t", 1),
-        temporary::broadcast("t", job("a")),
-        Command::ExpireQueues { queues: Vec::new() },
-        Command::CancelListed {
-            queue: name("q"),
-            jobs: Vec::new(),
-        },
-    ] {
-        assert_eq!(QueueStateMachine::command_level(&command), 3, "{command:?}");
-        assert_eq!(
-            code(crate::check::at_level(&mut command, 2)),
-            Code::LevelNotActive
-        );
-        crate::check::at_level(&mut command, 3).unwrap();
-    }
-    for mut command in [put(json!({"edition": 1}), json!({})), start(|_| {})] {
-        crate::check::command(&mut command).unwrap();
-        assert_eq!(QueueStateMachine::command_level(&command), 1);
-    }
-}
-
-#[test]
-fn bash_is_stored_as_a_command_and_only_keep_times_needs_machine_level_4() {
+fn bash_is_stored_as_a_command_and_keep_times_changes_the_label() {
     let mut labels = Vec::new();
-    for (keep_times, level) in [(false, 3), (true, 4)] {
+    for keep_times in [false, true] {
         let stage = json!({"bash": "x", "keep_times": keep_times});
         let mut command = put(json!({"edition": 2}), stage);
         crate::check::command(&mut command).unwrap();
-        assert_eq!(QueueStateMachine::command_level(&command), level);
         let Command::PutPipeline { spec, pipeline } = command else {
             unreachable!();
         };
@@ -210,11 +163,6 @@ fn a_worker_that_ignores_keep_times_cannot_complete_a_job() {
             ),
         }
     }
-}
-
-#[test]
-fn a_lookup_in_the_cache_needs_machine_level_3() {
-    assert_eq!(QueueStateMachine::query_level(&lookup(0)), 3);
 }
 
 #[test]

@@ -103,7 +103,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             "configure",
             Command::Configure {
                 queue: queue.clone(),
-                settings: Settings::default().at_level(1).into(),
+                settings: Settings::with_first_quota().into(),
             },
         ),
         (
@@ -517,7 +517,7 @@ fn inhabited() -> Rig {
         rules: rules.boxed(),
         ..job("blocked")
     }]);
-    let mut settings = Box::new(Settings::default().at_level(1));
+    let mut settings = Box::new(Settings::with_first_quota());
     (settings.rate.per_key.per_second, settings.fairness) = (Some(1.0), Fairness::Weighted);
     let queue = name("q");
     rig.run(Command::Configure { queue, settings }).unwrap();
@@ -616,7 +616,12 @@ fn the_additions_of_level_3_keep_their_encoding() {
     };
     for query in [cache::lookup(0), cache::lookup(1), runs] {
         hex(&mut out, "query", &quorate_core::codec::encode(&query));
-        line(&mut out, "answer", &rig.ask_at(3, query).unwrap());
+        let mut answer = rig.ask(query).unwrap();
+        // The recorded run has none.
+        if let Answer::Runs(runs, _) = &mut answer {
+            runs[0].fingerprint = None;
+        }
+        line(&mut out, "answer", &answer);
     }
     let request = LeaseRequest {
         queue: name("t.1"),
@@ -649,7 +654,7 @@ fn the_additions_of_level_3_keep_their_encoding() {
         Query::Queue { queue: name("t.1") },
     ] {
         hex(&mut out, "query", &quorate_core::codec::encode(&query));
-        line(&mut out, "answer", &rig.ask_at(3, query).unwrap());
+        line(&mut out, "answer", &rig.ask(query).unwrap());
     }
     compare("golden_level_3.txt", out, rig);
 }
@@ -677,7 +682,7 @@ fn the_additions_of_level_4_keep_their_encoding() {
     };
     let settings = Box::new(Settings {
         dead_retention_ms: Some(10_000),
-        ..Settings::default().at_level(1)
+        ..Settings::with_first_quota()
     });
     for command in [
         Command::Configure {

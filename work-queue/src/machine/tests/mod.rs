@@ -21,6 +21,7 @@ mod model;
 mod origin;
 mod pipelines;
 mod readiness;
+mod replay;
 mod restore;
 mod rules;
 mod schedules;
@@ -49,6 +50,8 @@ pub(super) struct Rig {
     pub(super) events: Vec<Event>,
     /// The time and the command of each entry, if they are recorded.
     pub(super) log: Option<Vec<(LogTime, Option<Command>)>>,
+    /// The machine level at which entries are applied.
+    pub(super) level: u16,
 }
 
 impl Rig {
@@ -59,6 +62,7 @@ impl Rig {
             token: FencingToken(100),
             events: Vec::new(),
             log: None,
+            level: QueueStateMachine::LEVEL,
         }
     }
 
@@ -69,7 +73,7 @@ impl Rig {
         let principal = Principal::anonymous();
         let mut ctx = ApplyContext {
             time: self.now,
-            level: QueueStateMachine::LEVEL,
+            level: self.level,
             principal: &principal,
             token_last: &mut self.token,
             events: &mut self.events,
@@ -176,12 +180,9 @@ impl Rig {
     }
 
     pub(super) fn ask(&self, query: Query) -> Result<Answer, Error> {
-        self.ask_at(QueueStateMachine::LEVEL, query)
-    }
-
-    pub(super) fn ask_at(&self, level: u16, query: Query) -> Result<Answer, Error> {
         let leader = QueueLeaderState::new(&self.machine, MonoInstant(0));
-        self.machine.query(&leader, self.now, level, query)
+        self.machine
+            .query(&leader, self.now, QueueStateMachine::LEVEL, query)
     }
 
     /// Applies the ticks that a new leader proposes, until none is due.

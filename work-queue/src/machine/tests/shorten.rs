@@ -24,18 +24,14 @@ fn pressure(rig: &Rig, limit_bytes: u64) -> Pressure {
     Pressure {
         limit_bytes,
         used_bytes,
-        lasting_bytes: used_bytes - rig.machine.transient_bytes(QueueStateMachine::LEVEL),
+        lasting_bytes: used_bytes - rig.machine.transient_bytes(),
         is_disk_full: false,
     }
 }
 
 /// Applies what a leader with this limit proposes.
 pub(super) fn relieve(rig: &mut Rig, limit_bytes: u64) {
-    let level = QueueStateMachine::LEVEL;
-    while let Some(command) = rig
-        .machine
-        .relieve(rig.now, level, pressure(rig, limit_bytes))
-    {
+    while let Some(command) = rig.machine.relieve(rig.now, pressure(rig, limit_bytes)) {
         rig.run(command).unwrap();
     }
 }
@@ -59,7 +55,7 @@ fn jobs_that_have_failed_five_times_shrink_to_their_size_as_delayed_jobs() {
     assert!(rig.machine.memory_bytes() > waiting + 1_000 * 1_500);
     relieve(&mut rig, 1 << 20);
     assert!(rig.machine.memory_bytes() < waiting + 1_000 * 30);
-    assert_eq!(rig.machine.transient_bytes(QueueStateMachine::LEVEL), 0);
+    assert_eq!(rig.machine.transient_bytes(), 0);
 
     let mut copy = rig.restored(500);
     copy.values.activate();
@@ -165,7 +161,6 @@ fn recent_histories_stay_until_new_jobs_are_about_to_be_rejected() {
     let low_limit = used / 21 * 32;
     relieve(&mut rig, low_limit);
     assert_eq!(rig.machine.memory_bytes(), used);
-    assert_eq!(rig.machine.relieve(rig.now, 3, pressure(&rig, used)), None);
     rig.pass(10_000);
     relieve(&mut rig, low_limit);
     assert!(rig.machine.memory_bytes() < used / 3);
@@ -229,8 +224,4 @@ fn why_names_the_shortage_instead_of_a_missing_worker() {
         rig.machine.set_shortage(shortage);
         assert_eq!(rig.queue().waiting[0].rule, rule);
     }
-    let earlier = rig.ask_at(3, Query::Queue { queue: name("q") });
-    let reason = earlier.unwrap().queue().unwrap().waiting.remove(0);
-    assert_eq!(reason.rule, Rule::Other);
-    assert!(reason.detail.contains("quorate cluster upgrade"));
 }

@@ -28,7 +28,6 @@ pub enum CacheAction {
     /// Nothing, because the worker does not know the digest of its image.
     Unpinned,
     /// The worker has derived the completion from the entry of the key, whose files are gone. It counts as a use of that entry.
-    /// Needs machine level 4.
     Restore,
 }
 

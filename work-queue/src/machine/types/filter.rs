@@ -5,8 +5,7 @@ use quorate_core::types::Name;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Selects the jobs of a queue that match all given members. The default selects all. Only `state` and `label` work below machine
-/// level 4.
+/// Selects the jobs of a queue that match all given members. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobFilter {
@@ -26,7 +25,7 @@ pub struct JobFilter {
 }
 
 impl JobFilter {
-    /// Whether it has a member that needs machine level 4.
+    /// Whether it has a member without an index, so that a search examines the jobs.
     #[doc(hidden)]
     pub fn needs_search(&self) -> bool {
         self.error_contains.is_some()

@@ -1,7 +1,6 @@
 //! Jobs, their input files, and the settings of a queue.
 
 use super::ids::BatchId;
-use super::limits::DISK_LEVEL;
 use super::retention::Retention;
 use super::rules::JobRules;
 use super::sharing::{Concurrency, Fairness, Quarantine, Rate, Sharing, Speculation};
@@ -205,9 +204,8 @@ pub struct Settings {
         schema(minimum = 1, maximum = 9_007_199_254_740_992_u64)
     )]
     pub max_jobs: u64,
-    /// Maximum size of the jobs that count towards `max_jobs`, in bytes. The default is 256 MiB at machine level 1. From level 2 on
-    /// it is 2^53, so that only the disks limit the queue. `Settings::default()` has a placeholder, which leaves the value to the
-    /// cluster.
+    /// Maximum size of the jobs that count towards `max_jobs`, in bytes. The default is 2^53, so that only the disks limit the
+    /// queue.
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(
         feature = "server",
@@ -247,12 +245,12 @@ pub struct Settings {
     /// If absent, no job gets a copy.
     pub speculation: Option<Speculation>,
     /// An attempt that takes this long fails with the error `timeout`, unless its job or stage has another limit; 0, the default,
-    /// means no limit. A limit needs machine level 2.
+    /// means no limit.
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
     pub timeout_ms: u64,
     /// How long dead jobs are kept, instead of their `retention_ms`. The default of 14 days counts as unset: it applies only while
-    /// `retention_ms` is one day, and responses otherwise have null. Needs machine level 4.
+    /// `retention_ms` is one day, and responses otherwise have null.
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(
         feature = "server",
@@ -266,40 +264,16 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The `max_bytes` of settings that leave it to the cluster. No explicit value is that large, and no queue stores it.
-    pub(crate) const MAX_BYTES_UNSET: u64 = 1 << 54;
-    /// The default `max_bytes` of machine level 1, which fits into nodes with 1 GiB of memory.
-    const MAX_BYTES_IN_MEMORY: u64 = 256 << 20;
-    /// The default `max_bytes` of later levels, which is the largest valid one.
-    const MAX_BYTES_ON_DISK: u64 = 1 << 53;
-
-    /// Returns the same as [`Settings::default`].
-    pub fn for_cluster() -> Self {
-        Self::default()
-    }
-
-    /// Returns the settings with the defaults of a machine level.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn at_level(mut self, level: u16) -> Self {
-        if self.max_bytes == Self::MAX_BYTES_UNSET {
-            self.max_bytes = match level {
-                DISK_LEVEL.. => Self::MAX_BYTES_ON_DISK,
-                _ => Self::MAX_BYTES_IN_MEMORY,
-            };
-        }
-        self
-    }
+    /// The default `max_bytes`, which is the largest valid one.
+    const NO_QUOTA: u64 = 1 << 53;
 
     /// Returns `max_bytes`, unless only the disks limit the queue.
-    #[doc(hidden)]
     pub fn byte_quota(&self) -> Option<u64> {
-        Some(self.max_bytes).filter(|bytes| *bytes < Self::MAX_BYTES_ON_DISK)
+        Some(self.max_bytes).filter(|bytes| *bytes < Self::NO_QUOTA)
     }
 }
 
-/// A `dead_retention_ms` that counts as unset equals `None`, and the placeholder in `max_bytes` equals no quota, so that a queue
-/// reports settings that equal those that it was given.
+/// A `dead_retention_ms` that counts as unset equals `None`, so that a queue reports settings that equal those that it was given.
 impl PartialEq for Settings {
     fn eq(&self, other: &Self) -> bool {
         let Self {
@@ -308,7 +282,7 @@ impl PartialEq for Settings {
             max_attempts,
             backoff,
             max_jobs,
-            max_bytes: _,
+            max_bytes,
             retention_ms,
             order,
             ageing_ms,
@@ -334,7 +308,7 @@ impl PartialEq for Settings {
             && *max_attempts == other.max_attempts
             && *backoff == other.backoff
             && *max_jobs == other.max_jobs
-            && self.byte_quota() == other.byte_quota()
+            && *max_bytes == other.max_bytes
             && *retention_ms == other.retention_ms
             && *order == other.order
             && *ageing_ms == other.ageing_ms
@@ -352,8 +326,7 @@ impl PartialEq for Settings {
 }
 
 impl Default for Settings {
-    /// Returns the settings of a queue that its first job creates. Their `max_bytes` is not a size, but a placeholder for the
-    /// default of the cluster, with which only the disks limit the queue from machine level 2 on.
+    /// Returns the settings of a queue that its first job creates.
     fn default() -> Self {
         Self {
             lease_ms: 30_000,
@@ -361,7 +334,7 @@ impl Default for Settings {
             max_attempts: 5,
             backoff: BackoffSettings::default(),
             max_jobs: 10_000_000,
-            max_bytes: Self::MAX_BYTES_UNSET,
+            max_bytes: Self::NO_QUOTA,
             retention_ms: Retention::default(),
             order: Order::Fifo,
             ageing_ms: 0,

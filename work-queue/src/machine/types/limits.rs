@@ -1,28 +1,10 @@
 //! Limits of the queue, and the reasons for them. A cluster is one Raft group today, so a limit for a group of replicas applies
 //! to the whole cluster.
 
-/// The machine level from which payloads and results are on disk. It raises several limits.
-pub(crate) const DISK_LEVEL: u16 = 2;
-/// The machine level that adds edition 2 of pipelines, with their cache.
-#[doc(hidden)]
-pub const CACHE_LEVEL: u16 = 3;
-/// The machine level that adds temporary queues, broadcasts, and the wait for several queues.
-pub(crate) const TEMPORARY_LEVEL: u16 = 3;
-/// The machine level that adds what outages need: short histories, dead jobs that stay longer, isolated attempts, and searches.
-pub(crate) const OUTAGE_LEVEL: u16 = 4;
-/// The machine level from which large payloads and results stay in the segments of the log.
-pub(crate) const ADOPTION_LEVEL: u16 = 4;
-/// The machine level that adds evicted entries to the caches of pipelines, and the absent files of runs.
-#[doc(hidden)]
-pub const ABSENT_FILES_LEVEL: u16 = 4;
-/// The machine level that adds `keep_times` to the stages of pipelines.
-#[doc(hidden)]
-pub const TIMES_LEVEL: u16 = 4;
-
-/// Maximum size of a payload, a result or a checkpoint from machine level 2 on. A job of this size fits into a log entry with all
+/// Maximum size of a payload, a result or a checkpoint. A job of this size fits into a log entry with all
 /// its options. Larger data belongs in a blob.
 pub const INLINE_BYTES_MAX: usize = 512 * 1024;
-/// Maximum size of a payload at machine level 1. A client with a blob store moves larger payloads there at each level.
+/// Size above which a client with a blob store moves a payload there.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of jobs in one atomic enqueue.
 pub const JOBS_PER_ENQUEUE_MAX: usize = 1_000;

@@ -18,7 +18,6 @@ mod history;
 mod ids;
 mod image;
 mod job;
-mod level;
 pub mod limits;
 mod pipeline;
 mod query;

@@ -28,10 +28,10 @@ pub struct PipelineSpec {
     )]
     pub retention_ms: Option<u64>,
     /// When a run completes, its jobs give up their files, and the next cleanup deletes those that only passed from one stage to
-    /// another, without a keep time. Needs machine level 2.
+    /// another, without a keep time.
     #[serde(default)]
     pub free_intermediate_files: bool,
-    /// Selects the defaults. Edition 2 caches results and keeps directories, and needs machine level 3. Absent is 1.
+    /// Selects the defaults. Edition 2 caches results and keeps directories. Absent is 1.
     #[serde(default, deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 2))]
     pub edition: Option<u32>,
@@ -97,10 +97,10 @@ pub struct Stage {
     /// Whether the stage passes on only the items that its jobs emit. Otherwise, the result of a job that emits nothing is an item.
     #[serde(default)]
     pub emits: bool,
-    /// Whether its items are results of the run even if other stages receive them. Needs machine level 3.
+    /// Whether its items are results of the run even if other stages receive them.
     #[serde(default)]
     pub publish: bool,
-    /// Makes a join run one job for each group of items. Needs machine level 3.
+    /// Makes a join run one job for each group of items.
     pub by: Option<JoinBy>,
     /// In edition 2: a script for `sh -eu`. It is stored as a `command`.
     pub shell: Option<String>,
@@ -115,13 +115,13 @@ pub struct Stage {
     pub stored_files: BTreeMap<String, Blob>,
     /// In edition 2: whether an unchanged job takes its stored result. By default, a stage with a command does.
     pub cache: Option<bool>,
-    /// The container image in which workers run the command. The cluster only stores it. Needs machine level 3.
+    /// The container image in which workers run the command. The cluster only stores it.
     pub image: Option<String>,
     pub resources: Option<StageResources>,
     /// In edition 2: a script for `bash -euo pipefail`, in which each command of a pipe can fail the job. It is stored as a `command`.
     pub bash: Option<String>,
     /// In edition 2: whether input files have the modification time of the run's input file from which their item comes. That time
-    /// is then in the key of each job. Needs machine level 4.
+    /// is then in the key of each job.
     #[serde(default)]
     pub keep_times: bool,
 }
@@ -184,7 +184,7 @@ pub struct StageJob {
     #[cfg_attr(feature = "server", schema(value_type = resources::ResourcesIn))]
     pub requires: Resources,
     pub idempotent: bool,
-    /// The time limit of an attempt; 0 means no limit. Defaults to the queue's setting. Needs machine level 2.
+    /// The time limit of an attempt; 0 means no limit. Defaults to the queue's setting.
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
     pub timeout_ms: Option<u64>,
@@ -243,7 +243,6 @@ impl PipelineSpec {
     }
 
     /// Whether the items of a run need the label [`Item::INPUT_TIME`](super::Item::INPUT_TIME).
-    #[doc(hidden)]
     pub fn keeps_times(&self) -> bool {
         self.stages.iter().any(|stage| stage.keep_times)
     }
@@ -259,7 +258,6 @@ impl PipelineSpec {
     }
 
     /// Returns the indexes of the stages of a checked definition through which items can reach a stage.
-    #[doc(hidden)]
     pub fn ancestors(&self, stage: usize) -> Vec<usize> {
         let (mut names, mut found) = (Vec::from_iter(&self.stages[stage].from), Vec::new());
         for (index, earlier) in self.stages[..stage].iter().enumerate().rev() {
@@ -383,7 +381,6 @@ impl Stage {
     }
 
     /// Whether the stage has a command or a URL.
-    #[doc(hidden)]
     pub fn is_runnable(&self) -> bool {
         !self.command.is_empty() || self.http.is_some()
     }

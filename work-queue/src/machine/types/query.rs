@@ -144,7 +144,7 @@ pub enum Query {
 }
 
 impl Query {
-    /// Returns the query for a page of the jobs that match a filter. It works at each machine level if the filter does.
+    /// Returns the query for a page of the jobs that match a filter.
     pub fn jobs(queue: Name, filter: JobFilter, after: Option<JobId>, limit: u32) -> Self {
         if filter.needs_search() {
             return Self::FindJobs {

@@ -16,7 +16,7 @@ pub struct Redrive {
     pub state: Option<State>,
     /// Only jobs with this label: key and value.
     pub label: Option<(Arc<str>, Arc<str>)>,
-    /// Only jobs whose last error contains this text. A job that has moved keeps that error. From machine level 4 on, the reason
+    /// Only jobs whose last error contains this text. A job that has moved keeps that error. The reason
     /// why a job is dead counts too.
     pub error_contains: Option<Arc<str>>,
     /// The minimum time since the job died or, in other states, was enqueued.
@@ -35,7 +35,7 @@ pub struct Redrive {
     pub payload_contains: Option<Arc<str>>,
     /// See [`JobFilter::origin`]. Without `to`, it implies `to_origin`.
     pub origin: Option<Name>,
-    /// Whether dead letters return to the queues in which they have died. Needs machine level 4.
+    /// Whether dead letters return to the queues in which they have died.
     #[serde(default)]
     pub to_origin: bool,
 }
@@ -72,7 +72,7 @@ impl Redrive {
         self.to.is_none() && (self.to_origin || self.origin.is_some())
     }
 
-    /// Whether only a search can select its jobs, which needs machine level 4.
+    /// Whether only a search can select its jobs.
     pub(crate) fn needs_search(&self) -> bool {
         self.selects_failed_jobs() || (self.state == Some(State::Delayed) && self.to.is_none())
     }

@@ -45,7 +45,7 @@ pub struct Lease {
     pub stage: Option<Box<StageInfo>>,
     /// The time limit of the attempt, counted from the grant.
     pub timeout_ms: Option<u64>,
-    /// Whether the job is dead if this attempt fails. Always false before machine level 4.
+    /// Whether the job is dead if this attempt fails.
     pub last_attempt: bool,
 }
 

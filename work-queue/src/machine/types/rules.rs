@@ -17,8 +17,7 @@ pub struct JobRules {
     pub dedupe: Option<Dedupe>,
     /// The job is blocked until all of these are completed.
     pub depends_on: Vec<Dependency>,
-    /// An attempt that takes this long fails with the error `timeout`; 0 means no limit. Defaults to the queue's setting. Needs
-    /// machine level 2.
+    /// An attempt that takes this long fails with the error `timeout`; 0 means no limit. Defaults to the queue's setting.
     pub timeout_ms: Option<u64>,
 }
 

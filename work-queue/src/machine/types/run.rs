@@ -37,15 +37,10 @@ impl Item {
     /// [`Stage::keep_times`](super::Stage::keep_times) needs it.
     pub const INPUT_TIME: &str = "quorate.input_time";
 
-    /// Whether a label describes the input file, and has the special rules for that at this machine level. Users do not set such
-    /// a label, so it does not count toward the limit of an emitted item. A job that combines several inputs does not inherit it.
-    #[doc(hidden)]
-    pub fn is_origin(key: &str, level: u16) -> bool {
-        match key {
-            Self::INPUT | Self::INPUT_ROOT => level >= 2,
-            Self::INPUT_TIME => level >= super::limits::TIMES_LEVEL,
-            _ => false,
-        }
+    /// Whether a label describes the input file. Users do not set such a label, so it does not count toward the limit of an emitted
+    /// item. A job that combines several inputs does not inherit it.
+    pub fn is_origin(key: &str) -> bool {
+        matches!(key, Self::INPUT | Self::INPUT_ROOT | Self::INPUT_TIME)
     }
 
     /// Returns the size of the payload and of all texts.
@@ -98,13 +93,13 @@ pub struct NewRun {
     pub key_window_ms: Option<u64>,
     /// W3C trace context for all jobs of the run.
     pub traceparent: Option<Arc<str>>,
-    /// Overrides parameters, in each stage that declares them. Needs machine level 3.
+    /// Overrides parameters, in each stage that declares them.
     pub params: BTreeMap<String, String>,
-    /// This stage and the later ones take no results from the cache. Needs machine level 3.
+    /// This stage and the later ones take no results from the cache.
     pub from: Option<Name>,
-    /// Whether a completed run with the same key gives it to a new run, instead of being returned. Needs machine level 3.
+    /// Whether a completed run with the same key gives it to a new run, instead of being returned.
     pub again: bool,
-    /// The client's list of the files that the run does not need in the blob store. Workers read it. Needs machine level 4.
+    /// The client's list of the files that the run does not need in the blob store. Workers read it.
     #[doc(hidden)]
     pub absent_files: Option<Blob>,
 }
@@ -226,7 +221,7 @@ pub struct RunView {
     pub revision: u64,
     /// When a client last resumed it, or asked for it again by its key.
     pub requested: Option<LogTime>,
-    /// The hash of its input, see [`NewRun::fingerprint`]. It is absent at machine level 1.
+    /// The hash of its input, see [`NewRun::fingerprint`].
     pub fingerprint: Option<u64>,
     /// The parameters that it overrides.
     pub params: BTreeMap<String, String>,

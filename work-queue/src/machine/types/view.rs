@@ -270,18 +270,18 @@ pub struct JobView {
     #[serde(default)]
     pub lost_values: Vec<Arc<str>>,
     /// Why the last attempt has failed, here or before the job moved, or why the job has died without one. Empty for a completed
-    /// job, and below machine level 4.
+    /// job.
     #[serde(default)]
     pub last_error: Arc<str>,
-    /// The number of attempts that have begun, including those that `attempts` lacks. 0 below machine level 4.
+    /// The number of attempts that have begun, including those that `attempts` lacks.
     #[serde(default)]
     pub attempt_count: u32,
-    /// When a final job is removed at the latest, once no batch or run needs it. Absent below machine level 4.
+    /// When a final job is removed at the latest, once no batch or run needs it.
     pub removed_at: Option<LogTime>,
 }
 
 impl JobView {
-    /// Returns the error that explains the state of the job, at any machine level. It is empty if there is none.
+    /// Returns the error that explains the state of the job. It is empty if there is none.
     pub fn error(&self) -> &str {
         if self.state == State::Completed {
             return "";
@@ -370,8 +370,7 @@ pub struct QueueView {
     pub held_dead: u64,
     /// For a temporary queue: the time without a request for work after which it is removed.
     pub temporary_ms: Option<u64>,
-    /// When the next dead job is removed at the latest. Jobs that have moved, or that a batch or run needs, do not count. This and
-    /// the next two fields need machine level 4.
+    /// When the next dead job is removed at the latest. Jobs that have moved, or that a batch or run needs, do not count.
     pub dead_removed_at: Option<LogTime>,
     /// Whether a queue names this one as its `dead_letter`.
     #[serde(default)]

@@ -1,6 +1,6 @@
 //! The last attempt of a job that may crash its worker.
 //!
-//! A crash ends all leases of a worker, so a lost lease does not show which job is at fault. From machine level 4 on, a job that
+//! A crash ends all leases of a worker, so a lost lease does not show which job is at fault. A job that
 //! would be dead after another lost lease is therefore *isolated*: only a worker without leases receives it, and that worker receives
 //! nothing else until the attempt ends. While an isolated job is next in its queue, busy workers receive no job of that queue, so that
 //! one of them becomes idle.

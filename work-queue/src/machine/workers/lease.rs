@@ -9,6 +9,7 @@ use super::requester::Requester;
 use super::settle::LeaseEnd;
 use super::worker::IDLE;
 use crate::machine::planted::{self, Bug};
+use crate::machine::replay;
 use crate::machine::state::execution::{AttemptRow, Grant};
 use crate::machine::state::rows::{Job, JobFlags, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
@@ -213,8 +214,7 @@ impl QueueStateMachine {
             batch: job.batch(),
             stage: self.stage_info(job),
             timeout_ms: self.timeout_ms(job),
-            // A node of an earlier level could not decode the reply.
-            last_attempt: is_last && level >= limits::OUTAGE_LEVEL,
+            last_attempt: is_last && replay::marks_last_attempts(level),
         }
     }
 

@@ -16,13 +16,14 @@ use super::check::{self, LeaseStatus};
 use crate::check::settlement as check_settlement;
 use crate::machine::jobs::retry_policy::RetryPolicy;
 use crate::machine::planted::{self, Bug};
+use crate::machine::replay;
 use crate::machine::state::execution::{AttemptRow, Grant};
 use crate::machine::state::outcome::{CompletionRow, FailureRow};
 use crate::machine::state::rows::{Job, JobFlags};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{
     AttemptOutcome, CacheAction, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle,
-    Settled, Settlement, Sharing, State, limits,
+    Settled, Settlement, Sharing, State,
 };
 use quorate_core::error::Error;
 use quorate_core::value::Values;
@@ -125,8 +126,16 @@ impl QueueStateMachine {
 
     fn settle_one(&mut self, ctx: &mut Ctx<'_>, settle: Settle) -> Settled {
         let (lease, mut settlement) = (settle.lease, settle.settlement);
+        if let Settlement::Complete(done) = &settlement
+            && replay::rejects_result(ctx.level, done.result.len())
+        {
+            bail!(
+                TooLarge,
+                "result: the value is too large; store it as a blob"
+            );
+        }
         // This check is part of the replicated behavior, so a change of its limits needs a new machine level.
-        check_settlement(&mut settlement, ctx.level)?;
+        check_settlement(&mut settlement)?;
         match self.lease_status(lease, settle.session)? {
             LeaseStatus::Live(id) if self.is_cancelled(self.job(id)) => {
                 let is_completion = matches!(settlement, Settlement::Complete(_));
@@ -224,7 +233,7 @@ impl QueueStateMachine {
             backoff: settings.backoff,
         };
         let may_isolate = outcome == AttemptOutcome::Lost
-            && ctx.level >= limits::OUTAGE_LEVEL
+            && replay::isolates_last_attempts(ctx.level)
             && row.temporary.is_none()
             && !planted::is_active(Bug::LastAttemptShared);
         let attempt = job.attempt(lease).expect("the attempt is stored");

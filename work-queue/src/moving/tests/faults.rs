@@ -9,23 +9,20 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 /// A service whose requests fail after a number of them.
 #[derive(Clone)]
-pub(super) struct Faulty {
+struct Faulty {
     inner: Arc<dyn QueueService>,
     /// Each request takes one before its effect, and a command another one after it.
     credit: Arc<AtomicI64>,
     cancels: bool,
-    /// The error with which an older cluster rejects a list of jobs to cancel, a mark, and the query for causes.
-    pub(super) old: Option<Code>,
     id: Option<&'static str>,
 }
 
 impl Faulty {
-    pub(super) fn around(cluster: &Cluster, change: impl FnOnce(&mut Self)) -> Cluster {
+    fn around(cluster: &Cluster, change: impl FnOnce(&mut Self)) -> Cluster {
         let mut service = Self {
             inner: cluster.client.service(),
             credit: Arc::new(i64::MAX.into()),
             cancels: true,
-            old: None,
             id: None,
         };
         change(&mut service);
@@ -46,10 +43,6 @@ impl Faulty {
 impl QueueService for Faulty {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
         let is_list = matches!(command, Command::CancelListed { .. });
-        let is_mark = matches!(command, Command::MarkMoved { .. });
-        if let Some(code) = self.old.filter(|_| is_list || is_mark) {
-            return Err(Error::new(code, "an old cluster"));
-        }
         let is_allowed = self.cancels || !(is_list || matches!(command, Command::CancelJob { .. }));
         ensure!(is_allowed, OutcomeUnknown, "a fault");
         self.spend()?;
@@ -58,9 +51,6 @@ impl QueueService for Faulty {
     }
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
-        if let (Some(code), Query::Causes { .. }) = (self.old, &query) {
-            return Err(Error::new(code, "an old cluster"));
-        }
         self.spend()?;
         let mut answer = self.inner.query(caller, query).await?;
         if let (Answer::BlobStore(view), Some(id)) = (&mut answer, self.id) {
@@ -120,10 +110,10 @@ async fn check(clusters: [&Cluster; 2], queue: &str, expected: &[u32]) -> Result
 }
 
 /// After the fault, the same move continues, or a new one starts as after a crash.
-async fn fail_each_request(has_crashed: bool, old: Option<Code>) -> Result<(), String> {
+async fn fail_each_request(has_crashed: bool) -> Result<(), String> {
     let (east, west, _dir) = clusters().await;
     let credit = Arc::new(AtomicI64::new(i64::MAX));
-    let change = |it: &mut Faulty| (it.credit, it.old) = (credit.clone(), old);
+    let change = |faulty: &mut Faulty| faulty.credit = credit.clone();
     let [from, to] = [&east, &west].map(|it| Faulty::around(it, change));
     for requests in 0.. {
         let queue = &format!("q{requests}");
@@ -200,13 +190,8 @@ fn all_scenarios() -> Result<(), String> {
     runtime.enable_all().build().unwrap().block_on(async {
         Box::pin(two_sources_with_equal_job_ids()).await?;
         Box::pin(target_emptied_between_tries()).await?;
-        for (has_crashed, old) in [
-            (true, Some(Code::Unimplemented)),
-            (false, Some(Code::LevelNotActive)),
-            (true, None),
-            (false, None),
-        ] {
-            Box::pin(fail_each_request(has_crashed, old)).await?;
+        for has_crashed in [true, false] {
+            Box::pin(fail_each_request(has_crashed)).await?;
         }
         Ok(())
     })

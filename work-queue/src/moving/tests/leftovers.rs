@@ -1,37 +1,29 @@
 //! Proves what a move does with a pause, and what it says about dead jobs.
 
-use super::faults::{Faulty, interrupt};
+use super::faults::interrupt;
 use super::*;
 use crate::machine::Failure;
 
-/// Returns a cluster that rejects the requests of machine level 4.
-fn old(cluster: &Cluster) -> Cluster {
-    Faulty::around(cluster, |faulty| faulty.old = Some(Code::LevelNotActive))
-}
-
 #[tokio::test]
 async fn only_the_pause_of_an_operator_moves_also_after_an_interruption() {
-    for is_old in [false, true] {
-        for is_paused in [false, true] {
-            let (east, west, _dir) = clusters().await;
-            let east = if is_old { old(&east) } else { east };
-            east.client.enqueue("q", &1).await.unwrap();
-            west.set("q", |_| ()).await;
-            if is_paused {
-                east.client.pause("q").await.unwrap();
-            }
-            let target_is_paused = async || west.client.inspect("q").await.unwrap().paused;
-            interrupt(&east, &west, None).await;
-            move_all(&east, &west).await;
-            assert_eq!(target_is_paused().await, is_paused, "old: {is_old}");
-            let source = east.client.inspect("q").await.unwrap();
-            assert_eq!(source.moved_to.as_deref(), (!is_old).then_some("west"));
-
-            // A later move does not stop the target again.
-            west.client.resume("q").await.unwrap();
-            move_all(&east, &west).await;
-            assert!(!target_is_paused().await, "old: {is_old}");
+    for is_paused in [false, true] {
+        let (east, west, _dir) = clusters().await;
+        east.client.enqueue("q", &1).await.unwrap();
+        west.set("q", |_| ()).await;
+        if is_paused {
+            east.client.pause("q").await.unwrap();
         }
+        let target_is_paused = async || west.client.inspect("q").await.unwrap().paused;
+        interrupt(&east, &west, None).await;
+        move_all(&east, &west).await;
+        assert_eq!(target_is_paused().await, is_paused);
+        let source = east.client.inspect("q").await.unwrap();
+        assert_eq!(source.moved_to.as_deref(), Some("west"));
+
+        // A later move does not stop the target again.
+        west.client.resume("q").await.unwrap();
+        move_all(&east, &west).await;
+        assert!(!target_is_paused().await);
     }
 }
 
@@ -49,10 +41,6 @@ async fn a_move_names_the_dead_jobs_that_stay_and_its_advice_takes_them_along() 
     assert!(warnings[0].starts_with("east keeps 5 dead jobs, and deletes the first by 2"));
     assert_eq!(warnings[1], "the cause of 2 dead jobs: order # is gone");
     assert!(warnings[4].starts_with("for the causes of 1 further dead job, run"));
-    assert_eq!(
-        plan("q", &old(&east), &west).await.unwrap().warnings.len(),
-        1
-    );
 
     assert_eq!(move_all(&east, &west).await.jobs, 0);
     east.client.redrive("q", Default::default()).await.unwrap();
@@ -77,8 +65,4 @@ async fn the_retention_of_dead_jobs_moves_also_for_a_dead_letter_queue() {
         settings("q").await.kept_dead_ms(),
         limits::DEAD_RETENTION_MS
     );
-
-    let carried = settings::for_level(&settings("dead").await, limits::CACHE_LEVEL);
-    assert_eq!(carried.dead_retention_ms, None);
-    assert_eq!(carried.retention_ms.dead, month_ms);
 }

@@ -32,17 +32,6 @@ pub(super) struct PendingJob {
     pub(super) permit: OwnedSemaphorePermit,
 }
 
-impl PendingJob {
-    /// Returns the room that the job takes in a request. A job that machine level 1 rejects gets its own request, so that it cannot
-    /// fail other jobs.
-    fn request_bytes(&self) -> usize {
-        match self.job.payload.len() {
-            ..=limits::PAYLOAD_BYTES_MAX => self.job.bytes(),
-            _ => limits::REQUEST_BYTES + 1,
-        }
-    }
-}
-
 pub(super) struct Sender {
     name: Name,
     queue: Queue,
@@ -68,7 +57,7 @@ impl Sender {
     pub(super) async fn run(mut self, mut pending: Pending) {
         let mut expected = 0;
         while let Some(ready) = gather(&mut pending, expected).await {
-            for mut request in jobs::split(ready, PendingJob::request_bytes) {
+            for mut request in jobs::split(ready, |pending| pending.job.bytes()) {
                 self.remove_abandoned(&mut request);
                 expected = self.send(request, &pending).await;
             }

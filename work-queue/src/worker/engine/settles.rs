@@ -46,7 +46,7 @@ impl Engine {
     pub(super) fn outcome(&mut self, lease: LeaseId, mut settlement: Settlement) {
         if let Some(held) = self.held.get_mut(&lease) {
             // A cluster with a lower limit rejects the result itself, see `handle_settled`.
-            if let Err(error) = check::settlement(&mut settlement, limits::DISK_LEVEL) {
+            if let Err(error) = check::settlement(&mut settlement) {
                 settlement = dead_for_rejected_result(held.shared.job, &error);
             }
             held.phase = Phase::Settling(settlement);

@@ -160,9 +160,7 @@ impl Rest {
         });
         let answer = self.0.put(&format!("/v1/queues/{queue}"), &body).await;
         let queue: QueueIn = read(&answer)?;
-        let mut expected = settings.clone();
-        expected.max_bytes = settings.byte_quota().unwrap_or(1 << 53);
-        assert_eq!(QueueView::from(queue).settings, expected);
+        assert_eq!(QueueView::from(queue).settings, *settings);
         Ok(Reply::Done)
     }
 

@@ -139,7 +139,7 @@ impl Naive {
         if !self.queues.contains_key(&number) {
             self.incarnations += 1;
             let queue = ModelQueue {
-                settings: Settings::default().at_level(1),
+                settings: Settings::with_first_quota(),
                 paused: false,
                 has_moved: false,
                 draining: false,

@@ -139,7 +139,7 @@ fn limits() -> impl Strategy<Value = Settings> {
                 failures,
                 duration_ms: 5_000,
             }),
-            ..Settings::default().at_level(1)
+            ..Settings::with_first_quota()
         },
     )
 }
