@@ -437,8 +437,10 @@ impl Blobs {
         self.store.size(&self.resolve(uri)?).await
     }
 
-    /// Whether the store has a file with the name and the size of a reference, or a stand-in for it. Its content is not read.
-    #[doc(hidden)]
+    /// Whether the store has a file with the name and the size of a reference. Its content is not read.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
     pub async fn contains(&self, blob: &Blob) -> Result<bool, BlobError> {
         match self.size(&blob.uri).await {
             Ok(size) => Ok(size == blob.size),
@@ -589,8 +591,10 @@ impl Blobs {
         self.write(name, source).await
     }
 
-    /// Copies a blob to another name in this store.
-    #[doc(hidden)]
+    /// Copies a blob to another name in this store, and returns the reference to the copy.
+    ///
+    /// # Errors
+    /// Fails if the blob does not exist or is damaged, or if the store fails.
     pub async fn duplicate(&self, blob: &Blob, name: &str) -> Result<Blob, BlobError> {
         let Content { size, stream } = self.read(&blob.uri).await?;
         let source = Source::new(stream, Some(size)).expecting(blob.clone());

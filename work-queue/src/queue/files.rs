@@ -154,8 +154,7 @@ impl Queue {
         }
     }
 
-    /// Like [`Queue::upload`], for content in memory.
-    #[doc(hidden)]
+    /// Like [`Queue::upload`], for content in memory. `name` is the name of the file.
     pub async fn upload_bytes(&self, name: &str, bytes: Bytes) -> Result<Blob, Error> {
         let blobs = self.required_blobs()?;
         let stored = self.store_shared(blobs, "submitted", name, || {
@@ -237,8 +236,11 @@ impl Queue {
         blobs.write(&uri, open()?.expecting(blob)).await
     }
 
-    /// Replaces the files of a job or an item by a list in the blob store, if they are too many for the replicated state.
-    #[doc(hidden)]
+    /// Replaces the files of a job or an item by one reference to a list in the blob store, if they are more than
+    /// [`limits::INPUTS_MAX`].
+    ///
+    /// # Errors
+    /// Fails if a list is needed and cannot be stored.
     pub async fn pack_files(&self, files: Vec<Blob>) -> Result<Vec<Blob>, Error> {
         if files.len() <= limits::INPUTS_MAX {
             return Ok(files);
@@ -259,8 +261,11 @@ impl Queue {
         Box::pin(packed).await
     }
 
-    /// Reverses [`Queue::pack_files`].
-    #[doc(hidden)]
+    /// Replaces a list of files by the files in it, and returns other references as they are. The inputs and outputs in the view of a
+    /// job or an item can be such a list, see [`Queue::pack_files`].
+    ///
+    /// # Errors
+    /// Fails if there is a list that cannot be read.
     pub async fn expand_files(&self, files: Vec<Blob>) -> Result<Vec<Blob>, Error> {
         let blobs = self.files.as_ref().map(|files| &files.blobs);
         let expanded = file_list::expand(blobs, files).await;

@@ -39,9 +39,11 @@ pub(crate) struct Remote {
 }
 
 impl Blobs {
-    /// Returns the store of these servers, or `None` if they have none. It serves downloads,
-    /// [`Queue::upload`](crate::Queue::upload) and the cleanup, but no worker.
-    #[doc(hidden)]
+    /// Returns the store of these servers, or `None` if they have none. A client without its own access to the blob store passes it
+    /// to [`Queue::blobs`](crate::Queue::blobs). It serves downloads, [`Queue::upload`](crate::Queue::upload) and the cleanup, but no worker.
+    ///
+    /// # Errors
+    /// Fails if no server responds, or if the servers reject the credentials.
     pub async fn of_servers(config: &ClientConfig) -> Result<Option<Self>, Error> {
         let store = Arc::new(Remote {
             transport: Arc::new(Transport::new(config)?),

@@ -21,13 +21,11 @@ pub struct StageResources {
 
 impl StageResources {
     /// Returns `cpu` in thousandths, if it is valid.
-    #[doc(hidden)]
     pub fn millicpus(&self) -> Option<u64> {
         amount(self.cpu.as_ref()?, &[("", 1_000), ("m", 1)])
     }
 
     /// Returns `memory` in bytes, if it is valid.
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> Option<u64> {
         #[rustfmt::skip]
         let units = [

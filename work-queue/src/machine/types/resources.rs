@@ -69,7 +69,6 @@ impl Resources {
     }
 
     /// Returns the labels of a resource, if it exists.
-    #[doc(hidden)]
     pub fn labels_of(&self, name: &str) -> Option<&[Arc<str>]> {
         let found = self.iter().find(|(other, _)| ***other == *name);
         found.map(|(_, resource)| resource.labels())
