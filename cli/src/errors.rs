@@ -170,6 +170,7 @@ impl From<quorate_runner::Error> for Failure {
 impl From<BlobError> for Failure {
     fn from(error: BlobError) -> Self {
         match error {
+            BlobError::Request(error) => error.into(),
             BlobError::Unavailable { .. } => Self::temporary(error),
             _ => Self::config(error),
         }

@@ -170,6 +170,7 @@ impl From<QueueError> for Error {
 impl From<BlobError> for Error {
     fn from(error: BlobError) -> Self {
         match error {
+            BlobError::Request(error) => error.into(),
             BlobError::Unavailable { .. } => Self::temporary(error),
             _ => Self::config(error),
         }
@@ -179,6 +180,15 @@ impl From<BlobError> for Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_that_fails_during_a_transfer_keeps_its_kind_and_its_hints() {
+        let hint = Hint::new("wait");
+        let failed = QueueError::new(Code::NoQuorum, "x").with_hint(hint.clone());
+        let error = Error::from(BlobError::Request(failed));
+        assert_eq!(error.kind(), ErrorKind::Temporary);
+        assert_eq!(error.queue_error().unwrap().hints(), [hint]);
+    }
 
     #[test]
     fn a_failed_request_is_temporary_unless_it_is_rejected() {

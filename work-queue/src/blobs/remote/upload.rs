@@ -9,7 +9,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::Method;
-use quorate_core::error::{Code, Error};
+use quorate_core::error::{Code, Error, Hint};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::convert::Infallible;
@@ -134,7 +134,11 @@ impl Remote {
             return BlobError::Unavailable { store, reason };
         }
         if error.code == Code::Forbidden {
-            error.detail += "; or set --blobs (QUORATE_BLOBS) to store files without the server";
+            error = error.with_hint(Hint::setting(
+                "or set",
+                "blobs",
+                "to store files without the server",
+            ));
         }
         BlobError::Request(error)
     }
