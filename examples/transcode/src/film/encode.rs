@@ -56,18 +56,8 @@ pub fn part(dir: &Path, rendition: &Rendition) -> PathBuf {
 
 /// Encodes `input`, a file of the split, into one [`part`] in `dir` for each rendition. The first frame of each is at
 /// time 0. Renditions that miss the target are encoded again with a higher quality.
+/// Also compares the renditions with the source, if the recipe asks for that and their frames are plain.
 pub fn chunk(
-    tools: &Tools,
-    recipe: &Recipe,
-    chunk: &Chunk,
-    input: &Path,
-    dir: &Path,
-) -> Result<Vec<Encoded>, Failure> {
-    Ok(checked_chunk(tools, recipe, chunk, input, dir)?.0)
-}
-
-/// Like [`chunk`]. Also compares the renditions with the source, if the recipe asks for that and their frames are plain.
-pub fn checked_chunk(
     tools: &Tools,
     recipe: &Recipe,
     chunk: &Chunk,

@@ -98,6 +98,7 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 /// The values of `--audio-codec`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the help of the option describes them")]
 pub enum AudioCodec {
     #[default]
     Aac,

@@ -171,8 +171,7 @@ impl Work {
     pub(crate) fn encode(&self, index: usize) -> Result<PathBuf, Failure> {
         let dir = self.new_dir(&format!("chunk-{index}"));
         let (chunk, input) = (&self.plan.chunks[index], &self.chunks[index]);
-        let (encoded, verdict) =
-            encode::checked_chunk(&self.tools, &self.recipe, chunk, input, &dir)?;
+        let (encoded, verdict) = encode::chunk(&self.tools, &self.recipe, chunk, input, &dir)?;
         self.verdicts.borrow_mut().chunks[index] = verdict;
         self.encoded.borrow_mut().push(encoded);
         Ok(dir)
