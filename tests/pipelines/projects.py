@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from blob_stores import Bucket, Directory, files_below
-from rolling import Cluster
+from cluster import Cluster
 from support import ENVIRONMENT, TIMEOUT, spawn, until
 
 FILE = "films.toml"
@@ -124,7 +124,9 @@ class ClusterProject(Project):
 
     def __init__(self, stack: ExitStack, quorate: Path, base: Path, blobs: Directory | Bucket, lease: str) -> None:
         super().__init__(stack, quorate, base)
-        self.cluster, self.blobs, self.lease = Cluster(stack, "work-queue", base, quorate), blobs, lease
+        self.cluster = Cluster(stack, "work-queue", base).start(quorate)
+        self.blobs = blobs
+        self.lease = lease
         self.connection = ("--servers", self.cluster.servers)
         self.env |= blobs.env
         self.worker: subprocess.Popen[bytes] | None = None

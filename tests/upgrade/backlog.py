@@ -1,12 +1,12 @@
-"""Takes a backlog of 0.1.0 through a rollback and an activation, and kills all nodes while it migrates."""
+"""Upgrades a backlog at machine level 1, and kills all nodes while its payloads move to their disks."""
 
-import re
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from rolling import Cluster
-from support import Server, run, send, spawn, until
+from baseline import BACKUPS, LEVEL, Build
+from cluster import Cluster, metric, restore
+from support import Server, until
 
 PAYLOAD_BYTES = 16 << 10
 JOBS = 4096
@@ -19,14 +19,14 @@ def payload(number: int) -> str:
     return f"{number:16}" * (PAYLOAD_BYTES // 16)
 
 
-def fill(node: Server, key_prefix: str = "") -> None:
+def fill(node: Server, count: int = JOBS, key_prefix: str = "") -> None:
     for verb, body in (
         ("complete", {"result": "r" * 1000}),
         ("fail", {"error": "no", "log_tail": "l" * 1000, "retry": False}),
     ):
         node.enqueue("final", payload=verb)
         node.settle("final", verb, **body)
-    for first in range(0, JOBS, JOBS_PER_REQUEST):
+    for first in range(0, count, JOBS_PER_REQUEST):
         jobs = [{"payload": payload(number)} for number in range(first, first + JOBS_PER_REQUEST)]
         node.api("POST /v1/queues/backlog/jobs", {"jobs": jobs}, {"Idempotency-Key": f"{key_prefix}fill-{first}"})
 
@@ -38,11 +38,7 @@ def final_jobs(node: Server) -> list[Any]:
 
 
 def migrated_share(node: Server) -> float:
-    """Returns 0 if the node does not listen yet."""
-    with suppress(ConnectionError):
-        if found := re.search(rb"^quorate_values_bytes (\S+)", send(node.ops, "GET /metrics")[1], re.MULTILINE):
-            return float(found[1]) / (JOBS * PAYLOAD_BYTES)
-    return 0
+    return metric(node, "quorate_values_bytes") / (JOBS * PAYLOAD_BYTES)
 
 
 def kill_while_migrating(cluster: Cluster, present: Path, share: float) -> float:
@@ -61,7 +57,7 @@ def kill_while_migrating(cluster: Cluster, present: Path, share: float) -> float
     return seen
 
 
-def drain(node: Server, key_prefix: str = "") -> None:
+def drain(node: Server, count: int = JOBS, key_prefix: str = "") -> None:
     """Completes all jobs, and checks their payloads and their order."""
     request: dict[str, object] = {"worker": "test", "max": JOBS_PER_REQUEST, "lease_ms": 3_600_000}
     number = 0
@@ -77,38 +73,32 @@ def drain(node: Server, key_prefix: str = "") -> None:
             "session": response["session"],
             "complete": [{"lease_id": it["lease_id"]} for it in response["leases"]],
         }
-    assert number == JOBS, f"only {number} jobs came back"
+    assert number == count, f"only {number} jobs came back"
 
 
-def test(stack: ExitStack, directory: Path, old: Path, present: Path) -> None:
-    cluster = Cluster(stack, "work-queue", directory, old, "--memory-bytes", MEMORY_BYTES)
-    first = cluster.nodes[0]
+def test(stack: ExitStack, directory: Path, old: Build, present: Path) -> None:
+    cluster = Cluster(stack, "work-queue", directory, "--memory-bytes", MEMORY_BYTES)
+    restore(BACKUPS[1], old.quorate, present, *cluster.restore_target)
+    first = cluster.start(old.quorate, level=1).nodes[0]
     fill(first)
     finals = final_jobs(first)
+    assert not cluster.value_files()
 
-    for quorate in present, old, present:
-        for index in range(3):
-            cluster.replace(index, quorate, {})
-        assert cluster.level() == 1 and not cluster.value_files()
-    print("ok: a backlog has no files of values at level 1, and returns to 0.1.0", flush=True)
-
-    spawn(stack, [present, "cluster", "upgrade", "--servers", cluster.servers], directory / "upgrade.log")
+    # As for a cluster that is older than the release, all nodes stop before the first one runs the present version.
+    for node in cluster.nodes:
+        node.stop()
+    for node in cluster.nodes:
+        node.launch(present)
     # The first kill comes before the first snapshot of the new level, and the second one after it.
     shares = [kill_while_migrating(cluster, present, share) for share in (0.01, 0.5)]
-    assert max(shares) < 1, f"the migration has ended before a kill: {shares}"
+    assert shares[0] < 1, f"the migration has ended before the first kill: {shares}"
     cluster.wait_until_ready()
-    assert cluster.level() == cluster.highest_level()
+    assert cluster.levels() == {LEVEL}
     until("the migration ends", lambda: all(migrated_share(node) >= 1 for node in cluster.nodes))
 
-    # After another start, the payloads can come only from the files.
-    for index in range(3):
-        cluster.replace(index, present, {})
+    # After the rollback, the payloads can come only from the files.
+    cluster.replace_all(old.quorate)
     assert sum(file.stat().st_size for file in cluster.value_files()) >= 3 * JOBS * PAYLOAD_BYTES
     assert final_jobs(first) == finals
     drain(first)
-    cluster.check_refuses(old, present, {})
-    run(old, "cluster", "status", "--servers", cluster.servers)
-    print(
-        f"ok: the backlog migrates across kills at {shares[0]:.0%} and {shares[1]:.0%}, and comes back whole",
-        flush=True,
-    )
+    print(f"ok: the backlog survives kills at {shares[0]:.0%} and {shares[1]:.0%}, and comes back whole", flush=True)

@@ -15,6 +15,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from baseline import BACKUPS, Build
+from cluster import restore
 from support import TIMEOUT, Server, run, send, until
 
 BATCH = 1_000
@@ -135,19 +137,17 @@ def measure(stack: ExitStack, directory: Path, quorate: Path, jobs: int, memory_
     assert peak_mib(server) < memory_mib
 
 
-def test(stack: ExitStack, directory: Path, old: Path, present: Path) -> None:
-    """A release whose memory is full of failed attempts completes all its jobs after the upgrade."""
-    jobs = 60_000
-    memory_mib = 128
+def test(stack: ExitStack, directory: Path, old: Build, present: Path) -> None:
+    """At level 3, failed attempts fill the memory. The activation needs no room, and all jobs are then completed."""
+    jobs = 30_000
+    memory_mib = 64
     server = Server(stack, "work-queue", directory / "data")
-    start(server, old, memory_mib)
+    restore(BACKUPS[3], old.quorate, present, "--data-dir", server.data, "--node-id", 1)
+    start(server, old.quorate, memory_mib)
     fill(server, jobs)
     until("the release refuses leases", lambda: work(server, is_up=False) is None)
     server.stop()
     start(server, present, memory_mib)
-    assert work(server, is_up=True) is None
-    assert "quorate cluster upgrade" in run(present, "why", "orders", "--servers", server.url)
-    run(present, "cluster", "upgrade", "--servers", server.url)
     retry_all(server)
     assert len(work_all(server, jobs, is_up=True)) == jobs
     print("ok: the jobs of a stuck release are completed after the upgrade", flush=True)

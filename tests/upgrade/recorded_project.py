@@ -22,12 +22,16 @@ class Project:
         self.stack = stack
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.directory = self.home / "project"
-        # A key covers LANG, and each program that is not in a directory of the system. The tests set the same values.
-        self.program = ["env", f"HOME={self.home}", "LANG=C", "PATH=/usr/bin:/bin", quorate]
+        self.use(quorate)
         self.calls = self.home / "calls"
         self.calls.touch()
         self.directory.mkdir()
         stack.enter_context(chdir(self.directory))
+
+    def use(self, quorate: Path) -> None:
+        """Sets the program of the following commands."""
+        # A key covers LANG, and each program that is not in a directory of the system. The tests set the same values.
+        self.program = ["env", f"HOME={self.home}", "LANG=C", "PATH=/usr/bin:/bin", quorate]
 
     def run(self, *arguments: object) -> list[str]:
         """Runs a command that must succeed, and returns the sorted calls of its jobs."""
