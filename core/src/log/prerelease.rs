@@ -21,7 +21,7 @@ pub fn reject_prerelease(dir: &Path) -> Result<(), String> {
     Err(format!(
         "the data directory {} has an older format, from before version 0.1.0, and was not changed; start this version with an \
          empty directory; to keep a work queue, start the old version on this one, and copy the queue with \
-         tools/migrate-prerelease.py (see docs/upgrading.md)",
+         tools/migrate-prerelease.py of commit e6c2114b (see docs/upgrading.md of that commit)",
         dir.display()
     ))
 }
