@@ -1,9 +1,12 @@
 //! Simulated clusters. They use all processors, so they are apart from the tests with a real clock. `make test-full` and `make soak` run
 //! more seeds with the program `simulate`.
 
+use quorate_leader_election::machine::ElectionStateMachine;
 use quorate_sim::{Options, Pattern, Sweep, corpus};
+use quorate_work_queue::machine::QueueStateMachine;
 use quorate_work_queue::machine::planted::Bug;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 /// A bug whose known seed no longer detects it is searched in this number of seeds.
 const SEARCHED_SEEDS: u64 = 2_000;
@@ -105,4 +108,41 @@ fn the_storms_that_have_found_bugs_keep_the_promises() {
 #[test]
 fn stored_data_leads_to_the_recorded_states() {
     corpus::check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")).unwrap();
+}
+
+/// Returns the data directories below a directory, in the order of their paths.
+fn data_directories(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    if dir.join("identity").is_file() {
+        return Ok(vec![dir.to_owned()]);
+    }
+    let mut found = Vec::new();
+    for entry in dir.read_dir()? {
+        let child = entry?.path();
+        if child.is_dir() {
+            found.extend(data_directories(&child)?);
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// `states.txt` has the index and the state hash that version 0.1.3 or the release itself has computed from each directory.
+#[test]
+fn the_data_of_the_releases_leads_to_the_recorded_states() {
+    for release in ["0.1.0", "0.1.1", "0.1.2", "0.1.3"] {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("corpus/{release}"));
+        let mut states = String::new();
+        for dir in data_directories(&root).unwrap() {
+            let name = dir.strip_prefix(&root).unwrap().to_str().unwrap();
+            let replay = if name.contains("leader-election") {
+                corpus::replay::<ElectionStateMachine>
+            } else {
+                corpus::replay::<QueueStateMachine>
+            };
+            let state = replay(&corpus::read(&dir).unwrap()).unwrap();
+            states.extend([name, " ", &state]);
+        }
+        let recorded = std::fs::read_to_string(root.join("states.txt")).unwrap_or_default();
+        assert!(states == recorded, "{release} now leads to:\n{states}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Opens what each release has stored in `tests/corpus`. `tests/upgrade/README.md` describes these files.
 
+mod dev;
 mod projects;
 mod servers;
 
@@ -27,9 +28,13 @@ fn command_with_recorded_keys(home: &Path, args: &[&str]) -> Command {
     command
 }
 
+/// Copies a directory. The copy is private, as the release has created it, whatever modes the checkout has.
 fn copy(from: &Path, to: &Path) {
     let mut command = Command::new("cp");
     command.arg("-R").args([from, to]);
+    expect_exit(0, command);
+    let mut command = Command::new("chmod");
+    command.args(["-R", "u+w,go="]).arg(to);
     expect_exit(0, command);
 }
 

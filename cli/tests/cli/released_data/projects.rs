@@ -5,9 +5,9 @@
 use super::{CORPUS, assert_contains, clock_at, command_with_recorded_keys, copy};
 use crate::support::{expect_exit, text};
 use serde_json::{Value, json};
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 use tempfile::TempDir;
 
 const DAY_MS: u64 = 86_400_000;
@@ -29,8 +29,8 @@ struct Effects {
 }
 
 impl Project {
-    fn copy(path: &str) -> Self {
-        let source = Path::new(CORPUS).join(path);
+    fn copy(release: &str, name: &str) -> Self {
+        let source = Path::new(CORPUS).join(release).join(name);
         let recorded = fs::read(source.with_extension("json")).unwrap();
         let project = Self {
             home: tempfile::tempdir().unwrap(),
@@ -38,17 +38,31 @@ impl Project {
             clock: None,
         };
         copy(&source, &project.path(""));
-        // A worker refuses a directory that others can write to, and git does not keep the mode.
-        let private = Permissions::from_mode(0o700);
-        fs::set_permissions(project.path(".quorate/work"), private).unwrap();
         project
     }
 
-    /// Returns the project of edition 2, whose commands run this many days after the recording.
-    fn of_edition_2(days: u64) -> Self {
-        let mut project = Self::copy("0.1.2/edition-2");
-        let recorded_ms = project.recorded["time_ms"].as_u64().unwrap();
-        project.clock = Some(clock_at(recorded_ms + days * DAY_MS));
+    /// Lets the commands run this many days after the recording.
+    fn after_days(mut self, days: u64) -> Self {
+        let recorded_ms = self.recorded["time_ms"].as_u64().unwrap();
+        self.clock = Some(clock_at(recorded_ms + days * DAY_MS));
+        self
+    }
+
+    /// Returns the project of edition 2 of each release that has one.
+    fn of_edition_2(days: u64) -> impl Iterator<Item = Self> {
+        let releases = ["0.1.2", "0.1.3"].into_iter();
+        releases.map(move |release| Self::copy(release, "edition-2").after_days(days))
+    }
+
+    /// Returns the project whose results exceed its cache. Its inputs get their recorded time, because a stage has `keep_times`.
+    fn with_small_cache() -> Self {
+        let project = Self::copy("0.1.3", "small-cache").after_days(0);
+        let seconds = project.recorded["input_time"].as_u64().unwrap();
+        let time = UNIX_EPOCH + Duration::from_secs(seconds);
+        for input in fs::read_dir(project.path("in")).unwrap() {
+            let file = File::open(input.unwrap().path()).unwrap();
+            file.set_modified(time).unwrap();
+        }
         project
     }
 
@@ -93,15 +107,16 @@ impl Project {
         }
     }
 
-    /// Repeats the command of the killed run, which must have the effects that it had with the release. Returns the run.
+    /// Repeats the command of the killed run, which must complete that run with the jobs and files that the release needed.
     ///
-    /// The run was killed with a completed, a dead, a running and a waiting job in its second stage.
-    fn continue_run(&self, step: &Value) -> Value {
+    /// The runs of `words` were killed with a completed, a dead, a running and a waiting job in their second stage.
+    fn continue_run(&self, step: &Value, pipeline: &str) {
         let effects = self.run(0, step, &[]);
         assert_eq!(effects.calls, step["calls"], "{}", effects.stderr);
         self.assert_has_files(step);
-        let get = self.command(&["pipeline", "get", "words", "--local", "-o", "json"]);
-        serde_json::from_slice(&expect_exit(0, get).stdout).unwrap()
+        let get = self.command(&["pipeline", "get", pipeline, "--local", "-o", "json"]);
+        let run = serde_json::from_slice(&expect_exit(0, get).stdout).unwrap();
+        assert_contains(&run, &step["run"], "run");
     }
 }
 
@@ -113,71 +128,89 @@ impl Effects {
 }
 
 #[test]
-fn a_run_of_0_1_1_continues() {
-    let project = Project::copy("0.1.1/local");
-    let mut run = project.continue_run(&project.recorded);
-    // The key gains a hash of `--env`, so that a command with other values does not get these results.
-    let (key, _) = run["key"].as_str().unwrap().split_once("-env").unwrap();
-    run["key"] = json!(key);
-    assert_contains(&run, &project.recorded["run"], "run");
-}
-
-#[test]
-fn a_run_of_0_1_2_without_an_edition_continues() {
-    let project = Project::copy("0.1.2/local");
-    let run = project.continue_run(&project.recorded);
-    assert_contains(&run, &project.recorded["run"], "run");
+fn a_run_of_edition_1_continues() {
+    for release in ["0.1.1", "0.1.2", "0.1.3"] {
+        let project = Project::copy(release, "local");
+        let mut step = project.recorded.clone();
+        // The release has put the index before the name of this result.
+        step["files"] = json!({"out/words": step["files"]["out/000000-words"]});
+        project.continue_run(&step, "words");
+    }
 }
 
 /// After ten years, the cache has expired, but the run still has the results of its own jobs.
 #[test]
 fn a_run_of_edition_2_continues_at_any_time() {
     for days in [0, 3_650] {
-        let project = Project::of_edition_2(days);
-        let words = &project.recorded["words"];
-        let run = project.continue_run(words);
-        assert_contains(&run, &words["run"], "run");
+        for project in Project::of_edition_2(days) {
+            project.continue_run(&project.recorded["words"], "words");
+        }
     }
 }
 
 #[test]
 fn a_run_that_replaces_the_killed_one_takes_its_completed_job_from_the_cache() {
-    let project = Project::of_edition_2(0);
-    let changed = project.read("words.toml").replace("echo all", "echo new");
-    fs::write(project.path("words.toml"), changed).unwrap();
+    for project in Project::of_edition_2(0) {
+        let changed = project.read("words.toml").replace("echo all", "echo new");
+        fs::write(project.path("words.toml"), changed).unwrap();
 
-    let effects = project.run(0, &project.recorded["words"], &[]);
-    // The first stage has no cache.
-    let calls = ["dead", "interrupted", "new", "split", "split", "waiting"];
-    assert_eq!(effects.calls, json!(calls));
-    project.assert_has_files(&project.recorded["words"]);
+        let effects = project.run(0, &project.recorded["words"], &[]);
+        // The first stage has no cache.
+        let calls = ["dead", "interrupted", "new", "split", "split", "waiting"];
+        assert_eq!(effects.calls, json!(calls));
+        project.assert_has_files(&project.recorded["words"]);
+    }
 }
 
 /// After 29 days, the completed run and its jobs are gone, and only the cache has their results.
 #[test]
 fn the_cache_has_each_result_until_its_retention_ends() {
-    let project = Project::of_edition_2(29);
-    let texts = &project.recorded["texts"];
-    let effects = project.run(0, texts, &[]);
-    assert_eq!(effects.calls, json!([]));
-    effects.assert_reports("out: 0 files written, 6 unchanged\n");
+    for project in Project::of_edition_2(29) {
+        let texts = &project.recorded["texts"];
+        let effects = project.run(0, texts, &[]);
+        assert_eq!(effects.calls, json!([]));
+        effects.assert_reports("out: 0 files written, 6 unchanged\n");
 
-    fs::remove_dir_all(project.path("out")).unwrap();
-    assert_eq!(project.run(0, texts, &[]).calls, json!([]));
-    project.assert_has_files(texts);
+        fs::remove_dir_all(project.path("out")).unwrap();
+        assert_eq!(project.run(0, texts, &[]).calls, json!([]));
+        project.assert_has_files(texts);
+    }
 }
 
 /// Only the record allows a command to replace or remove a file. It does not expire with the cache.
 #[test]
 fn the_record_of_the_results_tells_own_files_from_edited_ones_after_ten_years() {
-    let project = Project::of_edition_2(3_650);
-    fs::write(project.path("data/prefix.txt"), "Hello\n").unwrap();
-    fs::write(project.path("out/words/two.txt"), "edited\n").unwrap();
-    fs::remove_dir_all(project.path("in/texts/old")).unwrap();
+    for project in Project::of_edition_2(3_650) {
+        fs::write(project.path("data/prefix.txt"), "Hello\n").unwrap();
+        fs::write(project.path("out/words/two.txt"), "edited\n").unwrap();
+        fs::remove_dir_all(project.path("in/texts/old")).unwrap();
 
-    let effects = project.run(1, &project.recorded["texts"], &["--prune"]);
-    effects.assert_reports("out: 2 files written, 1 unchanged, 2 removed, 1 blocked\n");
-    assert_eq!(project.read("out/words/one.txt"), "Hello ONE!\n");
-    assert_eq!(project.read("out/words/two.txt"), "edited\n");
-    assert!(!project.path("out/old").exists());
+        let effects = project.run(1, &project.recorded["texts"], &["--prune"]);
+        effects.assert_reports("out: 2 files written, 1 unchanged, 2 removed, 1 blocked\n");
+        assert_eq!(project.read("out/words/one.txt"), "Hello ONE!\n");
+        assert_eq!(project.read("out/words/two.txt"), "edited\n");
+        assert!(!project.path("out/old").exists());
+    }
+}
+
+/// The killed run has two inputs whose results are only in the directory of `--to`.
+#[test]
+fn a_run_whose_results_exceed_the_cache_continues() {
+    let project = Project::with_small_cache();
+    let dates = &project.recorded["dates"];
+    project.continue_run(dates, "dates");
+    assert_eq!(project.run(0, dates, &[]).calls, json!([]));
+}
+
+/// Since 0.1.3, the record names the stage and the parameters of each file. Without these, only `--prune` would remove it.
+#[test]
+fn a_stage_replaces_the_recorded_results_of_the_same_parameters() {
+    let project = Project::with_small_cache();
+    let renamed = project.read("dates.toml").replace("STEM.$", "STEM.new.$");
+    fs::write(project.path("dates.toml"), renamed).unwrap();
+
+    let effects = project.run(0, &project.recorded["dates"], &[]);
+    effects.assert_reports("out: 3 files written, 2 removed\n");
+    assert_eq!(project.read("out/one.new.txt"), "ONE 2015-06-01\n");
+    assert!(!project.path("out/one.txt").exists());
 }

@@ -10,7 +10,7 @@ use crate::support::{command, expect_exit, send, text, wait_for};
 use quorate_core::node::backup;
 use quorate_core::runtime::ProcessRole;
 use quorate_core::types::NodeId;
-use quorate_harness::Server;
+use quorate_harness::{Exchanges, Server};
 use quorate_leader_election::Election;
 use quorate_leader_election::machine::ElectionStateMachine;
 use quorate_work_queue::files::Blobs;
@@ -22,10 +22,12 @@ use sha2::{Digest as _, Sha256};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3"];
 const QUEUE: &str = "work-queue";
 const ELECTION: &str = "leader-election";
 const SOURCES: [&str; 3] = ["log", "snapshot", "backup"];
+/// The directories of a work queue that 0.1.3 has written to a small disk.
+const SMALL_DISK_SOURCES: [&str; 2] = ["adopted", "shortened"];
 
 /// A data directory or a backup, and the requests that the release has answered after it started from there.
 struct Recording {
@@ -39,26 +41,27 @@ impl Recording {
     fn all(pattern: &str, sources: &[&str]) -> Vec<Self> {
         let mut all = Vec::new();
         for release in RELEASES {
-            all.extend(sources.iter().map(|it| Self::read(release, pattern, it)));
+            for source in sources {
+                all.push(Self::read(release, pattern, source));
+            }
         }
         all
     }
 
     fn read(release: &str, pattern: &str, source: &str) -> Self {
         let path = Path::new(CORPUS).join(release).join(pattern).join(source);
-        let lines = std::fs::read_to_string(path.with_extension("jsonl")).unwrap();
-        let parse = |line| serde_json::from_str::<Value>(line).unwrap();
-        let mut exchanges = Vec::from_iter(lines.lines().map(parse));
+        let exchanges = Exchanges::read(&path.with_extension("jsonl")).unwrap();
         Self {
             path,
-            time_ms: exchanges.remove(0)["time_ms"].as_u64().unwrap(),
-            exchanges,
+            time_ms: exchanges.time_ms,
+            exchanges: exchanges.all,
         }
     }
 
     fn exchange(&self, request: &str) -> &Value {
         let mut exchanges = self.exchanges.iter();
-        exchanges.find(|it| it["request"] == request).unwrap()
+        let found = exchanges.find(|exchange| exchange["request"] == request);
+        found.unwrap()
     }
 
     /// Sets the clock of this thread to the time of the recording, and copies or restores the data to `dir`.
@@ -145,7 +148,9 @@ fn references(value: &Value) -> Vec<&Value> {
 
 #[tokio::test]
 async fn a_work_queue_has_the_content_that_the_release_reported() {
-    for recording in Recording::all(QUEUE, &SOURCES) {
+    let mut recordings = Recording::all(QUEUE, &SOURCES);
+    recordings.extend(SMALL_DISK_SOURCES.map(|source| Recording::read("0.1.3", QUEUE, source)));
+    for recording in recordings {
         let parent = tempfile::tempdir().unwrap();
         let config = recording.prepare(QUEUE, &parent.path().join("data"));
         let queue = Queue::embedded(config).await.unwrap();
@@ -211,6 +216,8 @@ fn the_binary_starts_from_the_data_of_the_release() {
     for (pattern, requests) in [(QUEUE, &queue[..]), (ELECTION, &election[..])] {
         for recording in Recording::all(pattern, &SOURCES) {
             let nodes = start(pattern, &recording, &[]);
+            let level = nodes.describe(1).unwrap()["level"].as_u64().unwrap();
+            assert!(pattern == ELECTION || level >= 4, "{level}");
             for request in requests {
                 let mut exchange = recording.exchange(request).clone();
                 // Other elections have changed since then.
@@ -221,6 +228,24 @@ fn the_binary_starts_from_the_data_of_the_release() {
                 repeat(nodes.api(1).parse().unwrap(), &exchange, &recording.path);
             }
         }
+    }
+}
+
+/// The backup reads each value from the adopted segments, and the restored cluster has it in an ordinary file.
+#[test]
+fn a_backup_of_the_adopted_segments_of_the_release_is_whole() {
+    let mut recording = Recording::read("0.1.3", QUEUE, "adopted");
+    let (variable, offset) = clock_at(recording.time_ms);
+    let nodes = start(QUEUE, &recording, &[(variable, &offset)]);
+    // `start` finds the blob store next to it.
+    recording.path = nodes.path("backup").into();
+    let mut snapshot = command(&["cluster", "snapshot", "--servers", &nodes.servers()]);
+    snapshot.arg("--to").arg(&recording.path);
+    expect_exit(0, snapshot);
+
+    let restored = start(QUEUE, &recording, &[(variable, &offset)]);
+    for exchange in &recording.exchanges {
+        repeat(restored.api(1).parse().unwrap(), exchange, &recording.path);
     }
 }
 
@@ -262,8 +287,8 @@ fn serves_files_and_continues(recording: &Recording) {
 /// The release has run this pipeline with the same input, and with its own worker.
 #[test]
 fn a_worker_finds_each_result_of_the_release_in_the_cache_of_a_cluster() {
-    for source in SOURCES {
-        let recording = Recording::read("0.1.2", QUEUE, source);
+    let read = |release| SOURCES.map(|source| Recording::read(release, QUEUE, source));
+    for recording in ["0.1.2", "0.1.3"].into_iter().flat_map(read) {
         let (variable, offset) = clock_at(recording.time_ms);
         let nodes = start(QUEUE, &recording, &[(variable, &offset)]);
         let home = tempfile::tempdir().unwrap();
@@ -282,7 +307,7 @@ fn a_worker_finds_each_result_of_the_release_in_the_cache_of_a_cluster() {
         let view = expect_exit(0, pipeline(&["get", "squares", "-o", "json"]));
         let stages = json!({"stages": [{"cached": 1}, {"cached": 3}, {"cached": 1}]});
         let view = serde_json::from_slice(&view.stdout).unwrap();
-        assert_contains(&view, &stages, source);
+        assert_contains(&view, &stages, &recording.path.to_string_lossy());
         let results = expect_exit(0, pipeline(&["results", "squares", "--lines"]));
         assert_eq!(text(&results.stdout), "[1,4,9]\n");
     }
@@ -310,7 +335,7 @@ fn a_directory_from_before_the_release_is_recognized_and_not_changed() {
         let error = wait_for("the exit", || process.check().err()).to_string();
         assert!(error.contains("exit status: 78"), "{args:?}: {error}");
         assert!(
-            error.contains("tools/migrate-prerelease.py"),
+            error.contains("tools/migrate-prerelease.py of commit e6c2114b"),
             "{args:?}: {error}"
         );
         assert!(!error.contains("corrupt"), "{args:?}: {error}");

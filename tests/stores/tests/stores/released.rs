@@ -5,7 +5,7 @@ use crate::contract::bounded;
 use crate::processes::program;
 use futures::future::join_all;
 use quorate_harness::http::Http;
-use quorate_harness::{clean_command, free_ports};
+use quorate_harness::{Exchanges, clean_command, free_ports};
 use quorate_leader_election::Election;
 use quorate_store_tests::Server;
 use quorate_store_tests::kubernetes::Kubernetes;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../corpus");
-const RELEASES: [&str; 2] = ["0.1.1", "0.1.2"];
+const RELEASES: [&str; 3] = ["0.1.1", "0.1.2", "0.1.3"];
 
 /// The lease of the recorded leaders.
 const TTL: Duration = Duration::from_secs(3);
@@ -91,9 +91,9 @@ async fn a_work_queue_continues_from_the_schema_of_the_release() {
 
 async fn check_work_queue(release: &str) {
     let server = postgres_with(release, "work-queue/postgres.sql").await;
-    let lines = read(release, "work-queue/postgres.jsonl");
-    let mut exchanges: Vec<Value> = lines.lines().map(parse).collect();
-    set_clock(&server, exchanges.remove(0)["time_ms"].as_u64().unwrap()).await;
+    let recording = Path::new(CORPUS).join(release).join("work-queue");
+    let exchanges = Exchanges::read(&recording.join("postgres.jsonl")).unwrap();
+    set_clock(&server, exchanges.time_ms).await;
 
     let dir = tempfile::tempdir().unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1).unwrap()[0]));
@@ -116,7 +116,7 @@ async fn check_work_queue(release: &str) {
     })
     .await;
 
-    for exchange in &exchanges {
+    for exchange in &exchanges.all {
         bounded(repeat(http, release, exchange)).await;
     }
     let rejected = server.sql("SELECT queue FROM quorate.rejected").await;
