@@ -121,6 +121,22 @@ fn embedded(fake: &FakeQueue) -> Queue {
 /// An address where no server ever listens.
 const NOBODY: &str = "127.0.0.1:1";
 
+/// A server of 0.1.2 would ignore the newer filters, and retry too many jobs.
+#[tokio::test]
+async fn an_unsupported_server_gets_no_redrive() {
+    for (version, expected) in [("0.1.2", Err(Code::Unimplemented)), ("0.1.3", Ok(0))] {
+        let node = Queue::in_memory().await.unwrap();
+        node.enqueue("q", &1).await.unwrap();
+        let stop = CancellationToken::new();
+        let api = Api::new(node.service(), ProcessRole::Serve, version, stop);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let remote = Queue::connect(&listener.local_addr().unwrap().to_string()).unwrap();
+        tokio::spawn(axum::serve(listener, api.router().unwrap()).into_future());
+        let redriven = remote.redrive("q", Default::default()).await;
+        assert_eq!(redriven.map_err(|error| error.code), expected, "{version}");
+    }
+}
+
 /// Proves that commands, queries and their responses are transmitted correctly.
 #[tokio::test]
 async fn requests_and_responses_survive_their_conversion() {

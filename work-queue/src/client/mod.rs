@@ -22,10 +22,11 @@ use quorate_core::client::{
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::OpKey;
 use quorate_core::types::Name;
+use quorate_core::version;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 use tonic::{Request, Status};
 
@@ -71,6 +72,8 @@ pub struct Client {
     enqueues: EnqueueStream,
     /// The machine level that a server has reported last. A sidecar passes it on to its clients.
     level: Arc<AtomicU16>,
+    /// Whether a server has reported a version that this client supports.
+    is_supported: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -83,6 +86,7 @@ impl Client {
             servers,
             numbers: Arc::default(),
             level: Arc::default(),
+            is_supported: Arc::default(),
         })
     }
 
@@ -91,6 +95,16 @@ impl Client {
         let call = |mut grpc: Grpc, requests| async move { grpc.work(requests).await };
         let server = self.servers.current();
         self.servers.stream(server, OPEN_MAX, call).await
+    }
+
+    async fn info(&self, timeout: Duration) -> Result<pb::Info, Error> {
+        let call = |mut grpc: Grpc, limit| async move {
+            let request = self.servers.request(pb::GetInfoRequest {}, limit, None)?;
+            message_of(grpc.get_info(request).await)
+        };
+        self.servers
+            .call_with_retry(timeout, Duration::ZERO, RetryPolicy::Always, call)
+            .await
     }
 
     async fn send(
@@ -135,12 +149,29 @@ impl Client {
     }
 }
 
+/// Whether an unsupported server could ignore a part of the command, such as a filter, and execute the rest. The check costs a
+/// request, which the other commands do not need.
+fn needs_version_check(command: &Command) -> bool {
+    match command {
+        Command::Configure { .. } | Command::PutPipeline { .. } | Command::Redrive { .. } => true,
+        Command::Settle {
+            then: Some(request),
+            ..
+        } => request.temporary_ms.is_some(),
+        _ => false,
+    }
+}
+
 #[async_trait]
 impl QueueService for Client {
     async fn execute(&self, caller: &RequestContext, mut command: Command) -> Result<Reply, Error> {
         // The command is checked here too, because a message that is too large for gRPC would break the stream that all enqueues
         // share.
         check::command(&mut command)?;
+        if needs_version_check(&command) && !self.is_supported.load(Ordering::Relaxed) {
+            version::check(&Box::pin(self.info(caller.timeout)).await?.version)?;
+            self.is_supported.store(true, Ordering::Relaxed);
+        }
         if caller.key.is_some() || !is_numbered(&command) {
             let key = caller.key.clone();
             let policy = if key.is_some() || is_idempotent(&command) {
@@ -214,17 +245,10 @@ impl QueueService for Client {
     }
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
-        let timeout = RequestContext::default().timeout;
-        let call = |mut grpc: Grpc, limit| async move {
-            let request = self.servers.request(pb::GetInfoRequest {}, limit, None)?;
-            let info = message_of(grpc.get_info(request).await)?;
-            let level = info.level.try_into().unwrap_or_default();
-            self.level.store(level, Ordering::Relaxed);
-            Wire::from_pb(info)
-        };
-        self.servers
-            .call_with_retry(timeout, Duration::ZERO, RetryPolicy::Always, call)
-            .await
+        let info = self.info(RequestContext::default().timeout).await?;
+        let level = info.level.try_into().unwrap_or_default();
+        self.level.store(level, Ordering::Relaxed);
+        Wire::from_pb(info)
     }
 
     fn known_level(&self) -> u16 {
