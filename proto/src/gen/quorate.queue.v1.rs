@@ -2005,7 +2005,7 @@ pub struct Run {
     /// When a client last resumed it, or asked for it again by its key.
     #[prost(uint64, optional, tag = "13")]
     pub requested_ms: ::core::option::Option<u64>,
-    /// The hash of its input. A run that version 0.1.0 has started has none.
+    /// The hash of its input.
     #[prost(fixed64, optional, tag = "14")]
     pub fingerprint: ::core::option::Option<u64>,
     /// The parameters that it overrides.
