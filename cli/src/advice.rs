@@ -291,7 +291,7 @@ mod tests {
             (
                 servers(),
                 "work q -- true",
-                Some("work q --servers a:1,b:1 -- true"),
+                Some("work q --servers 'a:1,b:1' -- true"),
             ),
             (Selection::Local, "jobs get J", Some("jobs get J --local")),
             (Selection::Local, "queue causes q", None),
