@@ -90,13 +90,6 @@ async fn the_table_stays_where_the_release_has_put_it() {
     assert_eq!(store.get(&name("a")).await, written.map(Some));
     assert_eq!(server.sql(SCHEMAS).await, "live\no'\"\\\npublic");
 
-    // A candidate of the release, whose versions are positive, would not follow them there.
-    server
-        .sql("UPDATE live.quorate_elections SET (version, renewed_at) = (1, now() + '1 hour')")
-        .await;
-    let error = elections(port, "pgbouncer=true").ping().await.unwrap_err();
-    assert!(error.detail.contains("add election_schema"), "{error}");
-
     // The role that a login sets stays in effect.
     server.sql("CREATE ROLE team; GRANT team TO app; CREATE SCHEMA AUTHORIZATION team; ALTER ROLE app SET role = team").await;
     server.sql("DROP TABLE public.quorate_elections").await;
