@@ -92,6 +92,7 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Queue, "LiveMemberReplaced", 2),
     (Pattern::Queue, "MetDependencyNamed", 2),
     (Pattern::Queue, "MissedTickRuns", 21),
+    (Pattern::Queue, "OutdatedStateRead", 7),
     (Pattern::Queue, "OutgoingVoteDecides", 3),
     (Pattern::Queue, "QuarantinedWorkerServed", 2),
     (Pattern::Queue, "ReclaimedBeforeRecorded", 7),

@@ -113,17 +113,14 @@ pub(crate) struct SimNode<M: StateMachine> {
     pub(crate) flipped: BTreeMap<String, u64>,
     /// Whether the node runs the next version from its next start on.
     pub(crate) next: bool,
-    /// Whether the node serves requests at each machine level from its next start on, as an earlier version does.
-    pub(crate) serves_old_levels: bool,
+    /// The old machine level at which the node serves requests from its next start on, as an earlier version does.
+    pub(crate) old_level: Option<u16>,
     /// The reason if the node cannot start again.
     pub(crate) ruined: Option<String>,
 }
 
 /// The cluster ID of every simulation.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_4d);
-
-/// The machine level at which a run with a migration begins.
-pub(crate) const FIRST_LEVEL: u16 = 1;
 
 /// The usual value of [`SimNode::slack_bytes`].
 pub(crate) const SLACK_BYTES: u64 = 4 << 10;
@@ -155,7 +152,7 @@ impl<M: StateMachine> SimNode<M> {
         let started = opened.and_then(|(mut store, boot, restored)| {
             let config = Config {
                 level: self.next.then_some(next_level::LEVEL),
-                level_min: self.serves_old_levels.then_some(FIRST_LEVEL),
+                level_min: self.old_level,
                 snapshot_after_bytes: self.snapshot_after_bytes,
                 log_slack_bytes: self.slack_bytes,
                 memory_bytes: self.memory_bytes,
@@ -168,11 +165,7 @@ impl<M: StateMachine> SimNode<M> {
                     let start = Start {
                         process: Process {
                             id: self.id,
-                            level: if self.serves_old_levels {
-                                FIRST_LEVEL
-                            } else {
-                                self.level()
-                            },
+                            level: self.old_level.unwrap_or(self.level()),
                             ..Process::default()
                         },
                         snapshot: store

@@ -34,8 +34,8 @@ pub(crate) trait Workload: Sized + Debug {
     /// Whether the disks are small, and one of them damages files of each kind.
     const HAS_BAD_DISKS: bool = false;
 
-    /// Returns the memory of each node in bytes, if it is small enough to fill up.
-    fn small_memory(_seed: u64) -> Option<u64> {
+    /// Returns the memory of the nodes, if it is small enough to fill up.
+    fn small_memory(_seed: u64) -> Option<SmallMemory> {
         None
     }
 
@@ -134,6 +134,15 @@ pub(crate) trait Workload: Sized + Debug {
         machine: &Self::Machine,
         fill: Fill<'_, Self::Machine>,
     );
+}
+
+/// The nodes of a run that fills their memory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SmallMemory {
+    /// The memory of each node.
+    pub(crate) node_bytes: u64,
+    /// An earlier machine level at which the cluster begins, and the time in milliseconds at which it is upgraded.
+    pub(crate) upgrade: Option<(u16, u64)>,
 }
 
 /// Replaces the placeholders in an answer with their values.

@@ -2,7 +2,8 @@
 //!
 //! A producer builds a backlog, often until the cluster refuses jobs. Each attempt then fails. The service returns only after a
 //! second queue has completed its jobs at the peak of that storm. An operator then retries the dead jobs, and each accepted job
-//! must be completed once. In a third queue, one job crashes its worker, and no other job may die of that.
+//! must be completed once. In a third queue, one job crashes its worker, and no other job may die of that. Some clusters begin at
+//! the machine level of the release 0.1.2, and are upgraded while their memory is full.
 //!
 //! `plan` has the choices of a seed, and `world::memory` checks the size of the state on each node.
 
@@ -17,7 +18,7 @@ use crate::faults::Faults;
 use crate::ledger::SimTime;
 use crate::node::Clock;
 use crate::queue::{jobs, reader};
-use crate::workload::{Call, CallResult, Fill, Record as _, Signal, Workload};
+use crate::workload::{Call, CallResult, Fill, Record as _, Signal, SmallMemory, Workload};
 use crate::{Options, Report, world};
 use ledger::{Ledger, Phase};
 use operator::Operator;
@@ -41,6 +42,9 @@ pub(crate) const FAULT_NAMES: &[&str] = &[
     "returned dead letters",
     "snapshots sent",
 ];
+
+/// The machine level of the release 0.1.2.
+const RELEASED_LEVEL: u16 = 3;
 
 /// The time for which a completed job is safe from eviction. The real ten seconds are too long for so little memory.
 const EVICTION_AGE_MS: u64 = 200;
@@ -181,9 +185,12 @@ impl Workload for Storms {
 
     const REPLAY: &'static str = "--pattern storms ";
 
-    fn small_memory(seed: u64) -> Option<u64> {
+    fn small_memory(seed: u64) -> Option<SmallMemory> {
         let plan = Plan::draw(seed);
-        Some(3 * plan.limit_bytes)
+        Some(SmallMemory {
+            node_bytes: 3 * plan.limit_bytes,
+            upgrade: plan.upgrade_at_ms.map(|at_ms| (RELEASED_LEVEL, at_ms)),
+        })
     }
 
     /// With the highest rates, too few requests succeed to fill the memory.

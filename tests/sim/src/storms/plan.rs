@@ -44,6 +44,8 @@ pub(super) enum DeadJobs {
 pub(super) struct Plan {
     /// The limit on the state, which is a third of the memory of each node.
     pub(super) limit_bytes: u64,
+    /// The time at which a cluster that begins with the release 0.1.2 is upgraded.
+    pub(super) upgrade_at_ms: Option<u64>,
     /// The size of the backlog, unless the cluster refuses jobs before that.
     pub(super) jobs_max: u32,
     /// The number of jobs at the start of the backlog that form a batch.
@@ -68,8 +70,11 @@ impl Plan {
     pub(super) fn draw(seed: u64) -> Self {
         // A separate generator, so that the faults of a seed do not depend on this.
         let mut rng = Rng::new(seed.rotate_left(16) ^ 0x0000_7374_6f72_6d73);
+        let upgrade_at_ms = rng.chance(250).then(|| rng.range(4_000, 8_000));
+        let fragile_attempts = rng.pick(&[None, Some(2), Some(3)]);
         Self {
             limit_bytes: rng.pick(&[128, 128, 160, 192]) << 10,
+            upgrade_at_ms,
             jobs_max: rng.pick(&[64, 128, u32::MAX]),
             batch_jobs_max: rng.pick(&[0, 0, 0, 32, 32, u32::MAX]),
             label_bytes: rng.pick(&[0, 8, 8, 600]),
@@ -86,7 +91,8 @@ impl Plan {
             ]),
             retries_early: rng.chance(300),
             rounds: rng.range(1, 3),
-            fragile_attempts: rng.pick(&[None, Some(2), Some(3)]),
+            // Before the upgrade, no attempt is isolated.
+            fragile_attempts: fragile_attempts.filter(|_| upgrade_at_ms.is_none()),
         }
     }
 

@@ -5,13 +5,13 @@ use super::*;
 impl<P: Workload> World<P> {
     /// Checks that the state of a node needs at most half of its memory.
     pub(super) fn check_memory(&mut self, id: NodeId) {
-        let Some(node_bytes) = self.small_memory else {
+        let Some(memory) = self.small_memory else {
             return;
         };
         let used = self
             .running(id)
             .map_or(0, |node| node.replica.group().memory_bytes().0);
-        if used > node_bytes / 2 {
+        if used > memory.node_bytes / 2 {
             let what = format!("the state of node {id} needs more than half of its memory");
             self.ledger.report_violation("P11", what);
         }

@@ -1,8 +1,7 @@
 //! Simulates a cluster that begins at the first machine level, and is upgraded to a version that no longer serves it. The activation
-//! of the minimum level then moves the values out of the rows.
+//! of the minimum level then moves the values out of the rows. A run with little memory can begin at another level.
 
 use super::*;
-use crate::node::FIRST_LEVEL;
 use quorate_core::types::LogTime;
 
 /// The longest time between two steps of the upgrade, and between a step and a crash.
@@ -34,7 +33,7 @@ impl<P: Workload> World<P> {
     /// Returns the newest machine level that a node reports to its peers.
     pub(super) fn reported_level(&self, node: &SimNode<P::Machine>) -> u16 {
         match self.migrates_at {
-            Some(at) if self.now < at => FIRST_LEVEL,
+            Some(at) if self.now < at => self.first_level,
             _ => node.level(),
         }
     }
@@ -42,7 +41,7 @@ impl<P: Workload> World<P> {
     /// Returns whether a later level is active, or the run has no migration.
     pub(super) fn has_migrated(&self) -> bool {
         let mut levels = self.statuses.values().map(|status| status.level);
-        self.migrates_at.is_none() || levels.any(|level| level > FIRST_LEVEL)
+        self.migrates_at.is_none() || levels.any(|level| level > self.first_level)
     }
 
     /// Returns whether a node seems to be migrating. Its machine then needs the next entry at once.
@@ -60,8 +59,8 @@ impl<P: Workload> World<P> {
         let is_strict = self
             .nodes
             .get(&id)
-            .is_some_and(|node| !node.serves_old_levels);
-        if is_strict && (FIRST_LEVEL..P::Machine::LEVEL_MIN).contains(&level) {
+            .is_some_and(|node| node.old_level.is_none());
+        if is_strict && (1..P::Machine::LEVEL_MIN).contains(&level) {
             let what = format!("node {id} has served a request at machine level {level}");
             self.ledger.report_violation("P13", what);
         }
@@ -69,10 +68,14 @@ impl<P: Workload> World<P> {
 
     /// Restarts the next node with the present version, if one still runs the earlier one.
     fn replace_old_version(&mut self) {
-        let Some(node) = self.nodes.values_mut().find(|node| node.serves_old_levels) else {
+        let Some(node) = self
+            .nodes
+            .values_mut()
+            .find(|node| node.old_level.is_some())
+        else {
             return;
         };
-        node.serves_old_levels = false;
+        node.old_level = None;
         let id = node.id;
         self.kill(id, false);
         let delay = self.rng.range(10, 300) * MS;

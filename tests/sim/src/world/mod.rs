@@ -21,7 +21,9 @@ use crate::node::{CLUSTER, Clock, DiskWork, RunningNode, SLACK_BYTES, SimNode};
 use crate::quorums::{Breach, Quorums};
 use crate::report::Report;
 use crate::store::Store;
-use crate::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
+use crate::workload::{
+    Call, CallResult, Effects, Kind, Record as _, Signal, SmallMemory, Workload,
+};
 use in_store::{InStore, StoreEvent};
 use members::Operator;
 use quorate_core::error::Error;
@@ -163,7 +165,7 @@ enum Event<M: StateMachine> {
     Upgrade,
     /// An operator activates the next machine level.
     Activate,
-    /// A node restarts with the version that no longer serves the first machine level.
+    /// A node restarts with the version that no longer serves `first_level`.
     Migrate,
     /// An operator changes the members or the leader.
     Operate,
@@ -247,10 +249,11 @@ struct World<P: Workload> {
     upgrade: Option<Upgrade>,
     storage: Storage,
     in_store: Option<InStore>,
-    /// The time until which the cluster stays at the first machine level.
+    /// The time until which the cluster stays at `first_level`.
     migrates_at: Option<SimTime>,
-    /// The memory of each node, if it is small.
-    small_memory: Option<u64>,
+    /// The machine level at which a run with a migration begins.
+    first_level: u16,
+    small_memory: Option<SmallMemory>,
     trace: Option<u64>,
     steps: u64,
     counts: BTreeMap<&'static str, u64>,
@@ -301,6 +304,13 @@ impl<P: Workload> World<P> {
         let network = Network::new(rng.fork());
         let small_memory = P::small_memory(seed);
         let has_versions = !P::HAS_BAD_DISKS && small_memory.is_none();
+        let (first_level, migrates_at) = match small_memory.and_then(|memory| memory.upgrade) {
+            Some((level, at_ms)) => (level, Some(at_ms * MS)),
+            None => (
+                1,
+                migration::draw::<P::Machine>(seed).filter(|_| has_versions),
+            ),
+        };
         Self {
             seed,
             now: 0,
@@ -324,7 +334,8 @@ impl<P: Workload> World<P> {
             upgrade: Upgrade::draw(seed).filter(|_| has_versions),
             storage: Storage::draw::<P::Machine>(seed),
             in_store: None,
-            migrates_at: migration::draw::<P::Machine>(seed).filter(|_| has_versions),
+            migrates_at,
+            first_level,
             small_memory,
             trace: None,
             steps: 0,
@@ -405,10 +416,15 @@ impl<P: Workload> World<P> {
             snapshot_after_bytes: self.snapshot_after_bytes,
             slack_bytes: self.storage.slack_bytes,
             adoption: self.storage.adoption,
-            memory_bytes: self.small_memory.unwrap_or(u64::MAX),
+            memory_bytes: self
+                .small_memory
+                .map_or(u64::MAX, |memory| memory.node_bytes),
             flipped: BTreeMap::new(),
             next,
-            serves_old_levels: self.migrates_at.is_some_and(|at| self.now < at),
+            old_level: self
+                .migrates_at
+                .filter(|at| self.now < *at)
+                .map(|_| self.first_level),
             ruined: None,
         };
         node.start(self.seed, self.now);
