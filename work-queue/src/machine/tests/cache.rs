@@ -219,11 +219,19 @@ fn low_memory_evicts_entries_after_the_final_jobs() {
     let (mut rig, _) = started(spec(), "a");
     rig.complete_next(Store, 0);
     rig.pass(60_000);
+    let full = quorate_core::pressure::Pressure {
+        limit_bytes: 1,
+        used_bytes: 1 << 20,
+        lasting_bytes: 1 << 20,
+        is_disk_full: false,
+    };
+    rig.run(Command::HoldDeadLetters { hold: true }).unwrap();
     for rows in [1, 0] {
-        rig.run(rig.machine.cache.next_eviction().unwrap()).unwrap();
+        rig.run(rig.machine.relieve(rig.now, full).unwrap())
+            .unwrap();
         assert_eq!(rig.machine.cache.rows.len(), rows);
     }
-    assert_eq!(rig.machine.cache.next_eviction(), None);
+    assert_eq!(rig.machine.relieve(rig.now, full), None);
 }
 
 #[test]
