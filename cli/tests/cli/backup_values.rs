@@ -196,7 +196,7 @@ fn a_follower_reports_the_usage_and_the_doctor_finds_a_repaired_block() {
     let [used, max] = ["state_bytes", "state_bytes_max"].map(|it| usage[it].as_u64().unwrap());
     assert!(0 < used && used < max, "{usage}");
     let table = text(&run(&status).stdout);
-    assert!(table.contains("\npayloads  234 KiB"), "{table}");
+    assert!(table.contains("\npayloads  234.4 KiB"), "{table}");
     let page = send(nodes.api(id).parse().unwrap(), "GET /ui/cluster", "", b"").1;
     assert!(text(&page).contains("in payload files"), "{}", text(&page));
 

@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(
             found(include_str!("recorded/faulty.csv")),
             [
-                "120 to 650 s: election e has lost its leader 5 times within 10 min. A leadership typically lasted 19s. In 5 cases, the session expired."
+                "120 to 650 s: election e has lost its leader 5 times within 10m. A leadership typically lasted 19s. In 5 cases, the session expired."
             ]
         );
     }
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(
             problems("aaabaaa"),
             [
-                "election a has lost its leader 5 times within 10 min. A leadership typically lasted 4s. In 5 cases, the session expired."
+                "election a has lost its leader 5 times within 10m. A leadership typically lasted 4s. In 5 cases, the session expired."
             ]
         );
     }
