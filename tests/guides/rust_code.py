@@ -13,7 +13,7 @@ from manual import ROOT, TIMEOUT_S, Example, Manual, Verdict, problem_of
 EXAMPLE_CRATES = ["quickstart", "search", "singleton"]
 # The surroundings of a block that has no `main` and no test.
 FRAGMENT = """
-use quorate_work_queue::*;
+use quorate_work_queue::{*, cluster::*};
 async fn fragment(
     queue: Queue,
     runner: quorate_runner::Runner,
