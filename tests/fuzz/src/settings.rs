@@ -115,7 +115,7 @@ pub(super) fn size(input: &[u8]) -> String {
             "{bytes} became {shown}"
         );
     }
-    outcome(bytes)
+    outcome(bytes.map_err(|_| "invalid"))
 }
 
 pub(super) fn text_seeds() -> Vec<Vec<u8>> {
