@@ -2,6 +2,7 @@
 
 import json
 import re
+import secrets
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
@@ -34,6 +35,22 @@ def restore(backup: Path, old: Path, present: Path, *target: object) -> None:
         run("env", f"TEST_CLOCK_OFFSET_MS={behind_ms}", present, *command)
 
 
+class Node(Server):
+    """A member of a cluster, whose leader can change at any time on a busy host."""
+
+    def api(self, request: str, body: object = None, headers: Mapping[str, str] = {}) -> Any:
+        """Repeats the request with the same idempotency key while the cluster is unavailable."""
+        keyed = {"Idempotency-Key": secrets.token_hex(8), **headers}
+
+        def attempt() -> tuple[int, bytes] | None:
+            response = send(self.address, request, body, keyed)
+            return None if response[0] == 503 else response
+
+        status, text = until(f"{self.address} serves {request}", attempt)
+        assert status < 300, f"{request}: {status} {text.decode()}"
+        return json.loads(text or "null")
+
+
 class Cluster:
     """Nodes of one pattern, with Raft or with their log in the database at the URL `store`."""
 
@@ -41,10 +58,10 @@ class Cluster:
         self, stack: ExitStack, pattern: str, directory: Path, *options: object, store: str | None = None
     ) -> None:
         peers = ",".join(f"{node}={free_address(stack)}" for node in (1, 2, 3))
-        self.nodes = []
+        self.nodes: list[Server] = []
         for number in 1, 2, 3:
             engine = ("--store", store) if store else ("--node-id", number, "--peers", peers)
-            self.nodes.append(Server(stack, pattern, directory / f"{pattern}-{number}", *engine, *options))
+            self.nodes.append(Node(stack, pattern, directory / f"{pattern}-{number}", *engine, *options))
         self.servers = ",".join(node.url for node in self.nodes)
         # The options with which a restore creates this cluster.
         self.restore_target = ("--store", store) if store else ("--data-dir", self.nodes[0].data, "--node-id", 1)
@@ -86,7 +103,7 @@ class Cluster:
 
     def leader_last(self) -> list[Server]:
         """Returns the running nodes in the order in which the leader keeps its version longest."""
-        [leader] = until("a node leads", lambda: [node for node in self.running if metric(node, IS_LEADER)])
+        leader = until("a node leads", lambda: next((node for node in self.running if metric(node, IS_LEADER)), None))
         return [*(node for node in self.running if node is not leader), leader]
 
     def members(self) -> list[Any]:

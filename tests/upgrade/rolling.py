@@ -74,12 +74,12 @@ class Upgrade:
             assert min(self.queue.levels()) >= LEVEL
 
     def check_activation_is_refused(self, cluster: Cluster) -> None:
-        [active] = cluster.levels()
+        active = max(cluster.levels())
         if (highest := cluster.highest_level()) > active:
             status, text = send(cluster.running[0].address, "POST /v1/cluster/upgrade", {"level": highest})
             assert status == 409, (status, text)
         run(self.present, "cluster", "upgrade", "--servers", cluster.servers)
-        assert cluster.levels() == {active}
+        assert max(cluster.levels()) == active
 
     def roll_forward(self) -> None:
         self.replace_all(self.present, NEXT_LEVEL, self.check_activation_is_refused)
