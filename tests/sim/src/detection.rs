@@ -73,7 +73,6 @@ fn known(pattern: Pattern) -> Vec<Known> {
 /// detects its bug only costs time. The output then shows the seed to enter here.
 const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Queue, "AgeingIgnored", 2),
-    (Pattern::Queue, "AnswerNotGated", 24),
     (Pattern::Queue, "BatchCancellationLost", 2),
     (Pattern::Queue, "BothCopiesRecorded", 6),
     (Pattern::Queue, "CommandNotGated", 9),
@@ -85,9 +84,10 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Queue, "DryRunMoves", 2),
     (Pattern::Queue, "EmittedAgain", 2),
     (Pattern::Queue, "FilterIgnored", 2),
+    (Pattern::Queue, "FoundByLength", 3),
     (Pattern::Queue, "InputJoinedEarly", 18),
     (Pattern::Queue, "InstalledWithoutValues", 2),
-    (Pattern::Queue, "KeptRowsForgotten", 3),
+    (Pattern::Queue, "KeptRowsForgotten", 2),
     (Pattern::Queue, "KeyFreedEarly", 3),
     (Pattern::Queue, "LiveMemberReplaced", 2),
     (Pattern::Queue, "MetDependencyNamed", 2),
@@ -96,6 +96,7 @@ const DETECTING_SEEDS: &[(Pattern, &str, u64)] = &[
     (Pattern::Queue, "OutgoingVoteDecides", 3),
     (Pattern::Queue, "QuarantinedWorkerServed", 2),
     (Pattern::Queue, "ReclaimedBeforeRecorded", 7),
+    (Pattern::Queue, "RemovedNodeVotes", 2),
     (Pattern::Queue, "RetentionOfOtherState", 3),
     (Pattern::Queue, "RetryAfterBatchEnded", 29),
     (Pattern::Queue, "SegmentMoved", 10),
