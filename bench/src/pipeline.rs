@@ -47,7 +47,7 @@ pub(crate) struct Pipeline {
     /// Size of each large file
     #[arg(long, value_name = "BYTES", default_value_t = 200_000_000, value_parser = value_parser!(u64).range(1..))]
     large_bytes: u64,
-    /// Run a file of edition 2 with --local --to, without a node and a worker
+    /// Run a file with --local --to, without a node and a worker
     #[arg(long)]
     local: bool,
     /// Directory for all files, on a real disk [default: the temporary directory]
@@ -152,9 +152,7 @@ async fn run_on_node(dir: &Path) -> Result<(f64, Vec<u8>)> {
 async fn run_locally(dir: &Path) -> Result<(f64, Vec<u8>)> {
     let program = quorate()?;
     let quorate = |args: &str| output_of(command_in(dir, &program, args));
-    let mut definition = definition();
-    definition["edition"] = json!(2);
-    fs::write(dir.join("bench.yaml"), definition.to_string())?;
+    fs::write(dir.join("bench.yaml"), definition().to_string())?;
     let run = format!("pipeline run bench.yaml in/* --local --to out --slots {PARALLEL}");
     let begin = Instant::now();
     quorate(&run).await?;

@@ -98,12 +98,18 @@ impl fmt::Display for Event {
     }
 }
 
-/// The receiver of events. It must not block.
-#[doc(hidden)]
+/// The receiver of the events of a call that returns no [`Run`](crate::Run).
 #[derive(Clone)]
 pub struct Events(Arc<dyn Fn(Event) + Send + Sync>);
 
+impl fmt::Debug for Events {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Events").finish_non_exhaustive()
+    }
+}
+
 impl Events {
+    /// Calls a function for each event. It must not block.
     pub fn new(receive: impl Fn(Event) + Send + Sync + 'static) -> Self {
         Self(Arc::new(receive))
     }

@@ -1,19 +1,21 @@
 #![doc = include_str!("../README.md")]
 
 mod builder;
-mod edition1;
+mod choice;
 mod error;
 mod event;
 mod hashes;
 mod input_time;
+mod manage;
+mod results;
+mod run;
 mod runner;
 mod watch;
 
-// Only the programs and tests of Quorate use these modules. They can change in any version.
+// Only the programs and tests of Quorate use the hidden names: for workers, for single jobs, and for the screen of a run. They can
+// change in any version.
 #[doc(hidden)]
 pub mod agent;
-#[doc(hidden)]
-pub mod choice;
 #[doc(hidden)]
 pub mod definition;
 #[doc(hidden)]
@@ -23,22 +25,23 @@ pub mod inputs;
 #[doc(hidden)]
 pub mod local;
 #[doc(hidden)]
-pub mod results;
-#[doc(hidden)]
-pub mod run;
-#[doc(hidden)]
 pub mod watch_dir;
 
 #[doc(hidden)]
-pub use event::Events;
+pub use results::download;
+#[doc(hidden)]
+pub use run::{Ending, StartedRun, ValidatedRun, warn_of_commands};
 #[doc(hidden)]
 pub use runner::StoreFinder;
 
 #[doc(inline)]
-pub use agent::init;
+pub use agent::{StageForecast, init};
 pub use builder::{Run, RunBuilder, Summary};
+pub use choice::ResumeOptions;
+#[doc(inline)]
+pub use definition::PipelineRef;
 pub use error::{DeadJob, Error, ErrorKind};
-pub use event::{Event, EventKind};
+pub use event::{Event, EventKind, Events};
 pub use hashes::FileHash;
 #[doc(inline)]
 pub use inputs::excluded_by;
@@ -49,4 +52,6 @@ pub use quorate_core::error::{Hint, Reason};
 pub use quorate_work_queue::files::Blobs;
 pub use quorate_work_queue::pipelines::{RunId, RunView};
 pub use quorate_work_queue::{JobId, Queue};
+pub use results::{Destination, Prune, Removals, WrittenFile};
+pub use run::DryRun;
 pub use runner::Runner;

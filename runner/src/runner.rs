@@ -48,7 +48,7 @@ impl Runner {
         }
     }
 
-    #[doc(hidden)]
+    /// Like `Runner::local`, for a state that is open already.
     pub fn on_host(host: LocalHost) -> Self {
         Self {
             queue: host.plain_queue().clone(),

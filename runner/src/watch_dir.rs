@@ -4,7 +4,6 @@
 //! the run is removed. Files that are older than the window are ignored, so that an untouched file starts no second run when its
 //! key has expired.
 
-use crate::edition1::Origins;
 use crate::error::{Error, Result};
 use crate::hashes::key;
 use crate::input_time;
@@ -15,7 +14,7 @@ use crate::inputs::{Item as Input, Items};
 use futures::TryStreamExt as _;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::files::{Blob, BlobEntry, Blobs};
-use quorate_work_queue::pipelines::{Item, NewRun, Run, RunState};
+use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec, Run, RunState};
 use quorate_work_queue::queues::Name;
 use quorate_work_queue::{Error as QueueError, Queue};
 use std::collections::BTreeMap;
@@ -200,9 +199,9 @@ impl Watcher {
         if_open(run, &entry.name).await
     }
 
-    /// Returns the item of a file in edition 2, without its blob. Its root is the watched directory.
-    fn item(&self, entry: &BlobEntry) -> Result<Item> {
-        let (path, root) = match self.watched.root() {
+    /// Returns the item of a file, without its blob. Its root is the watched directory.
+    fn item(&self, spec: &PipelineSpec, entry: &BlobEntry) -> Result<Item> {
+        let (path, shown, root) = match self.watched.root() {
             Some(real) => {
                 let named = if self.dir.contains("://") {
                     real
@@ -210,19 +209,26 @@ impl Watcher {
                     Path::new(&self.dir)
                 };
                 let here = Here::new()?;
-                let (dir, is_relative) = (here.resolve(named), named.is_relative());
-                (
-                    here.spell(&dir.join(&entry.name), is_relative),
-                    here.spell(&dir, is_relative),
-                )
+                let dir = here.resolve(named);
+                let path = dir.join(&entry.name);
+                let shown = here.spell(&path, named.is_relative());
+                (path, shown, here.spell(&dir, named.is_relative()))
             }
             None => {
-                let root = PathBuf::from(self.watched.url("").trim_end_matches('/'));
-                (root.join(&entry.name), root)
+                let url = PathBuf::from(self.watched.url("").trim_end_matches('/'));
+                (url.join(&entry.name), url.join(&entry.name), url)
             }
         };
-        let (size, blob) = (entry.size, None);
-        item_of(&self.items, 0, File { path, size, blob }, &root)
+        let file = File {
+            path,
+            size: entry.size,
+            blob: None,
+        };
+        let mut item = item_of(&self.items, spec, Input::of_file(0, file), (&shown, &root))?;
+        if spec.keeps_times() {
+            input_time::add(&mut item, entry.modified)?;
+        }
+        Ok(item)
     }
 
     async fn feed(&self, run: &Run, entry: &BlobEntry) -> Result<()> {
@@ -233,14 +239,10 @@ impl Watcher {
             .queue
             .pipeline(self.pipeline.as_str(), Some(view.version));
         let spec = stored.await?.spec;
-        let is_edition_2 = spec.is_edition_2();
-        let mut item = is_edition_2.then(|| self.item(entry)).transpose()?;
-        if let Some(item) = item.as_mut().filter(|_| spec.keeps_times()) {
-            input_time::add(item, entry.modified)?;
-        }
+        let mut item = self.item(&spec, entry)?;
         let blob = match (self.store.name_of(&url), root) {
             // The cache needs the hash.
-            (Some(name), _) if is_edition_2 => {
+            (Some(name), _) => {
                 let nowhere = std::fs::File::options().write(true).open("/dev/null");
                 let read = self
                     .watched
@@ -250,11 +252,6 @@ impl Watcher {
                     ..read.await?
                 }
             }
-            (Some(name), _) => Blob {
-                uri: name.into(),
-                sha256: "".into(),
-                size: entry.size,
-            },
             // The writer of the directory may have replaced the file with a link since the scan.
             (None, Some(root)) => self.queue.upload_below(root, &entry.name).await?,
             (None, None) => {
@@ -273,17 +270,8 @@ impl Watcher {
                 return Err(Error::config("it has changed during the upload"));
             }
         }
-        if let Some(mut item) = item {
-            item.inputs = vec![blob];
-            return Ok(run.feed(0, vec![item], true).await?);
-        }
-        let (size, blob) = (entry.size, Some(blob));
-        let input = [Input::of_file(0, File { path, size, blob })];
-        let mut items = self.items.make(&input)?;
-        if let Some(origins) = Origins::of(&input).within(&view) {
-            items = origins.label(items, &input);
-        }
-        Ok(run.feed(0, items, true).await?)
+        item.inputs = vec![blob];
+        Ok(run.feed(0, vec![item], true).await?)
     }
 }
 
@@ -314,7 +302,7 @@ async fn cancel_if_empty(run: &Run) -> Result<(), QueueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_work_queue::pipelines::{PipelineSpec, Stage, StageKind};
+    use quorate_work_queue::pipelines::{Stage, StageKind};
 
     /// Returns a watcher and its files, each of which has an open run, as after a failed attempt to add the file.
     async fn with_open_runs(dir: &Path, names: &[&str]) -> (Watcher, BTreeMap<String, Version>) {

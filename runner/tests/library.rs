@@ -4,9 +4,13 @@
 
 use quorate_harness::built_program;
 use quorate_runner::agent::{self, DisplayMode, JobExecutor};
-use quorate_runner::{ErrorKind, EventKind, Reason, RunBuilder, Runner, Summary};
+use quorate_runner::{
+    Destination, ErrorKind, EventKind, Events, PipelineRef, Prune, Reason, RunBuilder, Runner,
+    Summary,
+};
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::Blobs;
+use quorate_work_queue::jobs::JobFilter;
 use quorate_work_queue::workers::CancellationToken;
 use std::fs;
 use std::path::Path;
@@ -17,8 +21,6 @@ const IN_CHILD: &str = "QUORATE_TEST_IN_CHILD";
 
 /// Copies its input, unless that says `bad`. While the input says `wait`, it runs until the file `go` exists.
 const PIPELINE: &str = r#"
-edition = 2
-
 [[stages]]
 name = "copy"
 shell = """
@@ -275,6 +277,70 @@ fn each_mistake_is_refused_before_a_run_starts() {
             assert_eq!(runner.queue().pipelines().await.unwrap().len(), 0);
         }
     });
+}
+
+#[test]
+fn a_run_that_opens_its_own_state_releases_it_and_a_dry_run_creates_none() {
+    let name = "a_run_that_opens_its_own_state_releases_it_and_a_dry_run_creates_none";
+    in_project(name, true, async {
+        let events = Events::ignored();
+        let copy = || {
+            RunBuilder::local("state", "copy.toml")
+                .inputs("in/*")
+                .to("out")
+        };
+        assert_eq!(copy().dry_run(&events).await.unwrap().stages[0].run, 2);
+        copy().param("crf", 28).start().await.unwrap_err();
+        copy().submit(&events).await.unwrap_err();
+        assert!(!Path::new("state").exists());
+
+        assert_eq!(finish(copy()).await.executed, 2);
+        assert_eq!(finish(copy().from("copy")).await.executed, 2);
+        fs::remove_file("in/b").unwrap();
+        let dry = copy().prune(Prune::Checked).dry_run(&events).await.unwrap();
+        assert_eq!(dry.stages[0].cached, 1);
+        assert_eq!(dry.removals.removed, [Path::new("out/b.copy")]);
+
+        let run = finish(copy()).await.view.id;
+        let runner = Runner::local("state").await.unwrap();
+        let to = Destination {
+            dir: "other".into(),
+            prune: Prune::No,
+        };
+        runner
+            .copy_results("copy.toml", run, &to, &events)
+            .await
+            .unwrap();
+        assert_eq!(read("other/a.copy"), "A");
+    });
+}
+
+#[tokio::test]
+async fn a_stored_pipeline_is_submitted_by_its_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("copy.toml");
+    fs::write(&file, PIPELINE).unwrap();
+    let runner = Runner::cluster(Queue::in_memory().await.unwrap());
+    let events = Events::ignored();
+    assert_eq!(runner.apply(&file, &events).await.unwrap().version, 1);
+
+    let request = runner.run(PipelineRef::Stored("copy".into())).inputs("7");
+    let request = request
+        .key("monday")
+        .template("number {item}")
+        .label("n", "{item}");
+    let view = request.submit(&events).await.unwrap();
+    assert_eq!(
+        (view.key.as_deref(), view.items, view.open),
+        (Some("monday"), 1, false)
+    );
+    let jobs = runner
+        .queue()
+        .jobs("copy--copy", JobFilter::default(), 1)
+        .await
+        .unwrap();
+    assert_eq!(&jobs[0].job.payload[..], b"number 7");
+    assert_eq!(jobs[0].job.labels, [("n".into(), "7".into())]);
 }
 
 #[test]

@@ -52,7 +52,7 @@ def main():
     with own_namespace("bench") as space, minio(space), client_of(options.quorate.resolve(), space) as client:
         client.write(
             "bench.toml",
-            f'edition = 2\n[[stages]]\nname = "item"\nimage = "{image}"\ncommand = {json.dumps(COMMAND)}\n',
+            f'[[stages]]\nname = "item"\nimage = "{image}"\ncommand = {json.dumps(COMMAND)}\n',
         )
         timed(
             "helm install",

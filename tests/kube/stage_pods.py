@@ -10,8 +10,7 @@ from client import client_of, processes
 from support import ROOT, attempt, own_namespace, pack, parse, pinned, run, until
 
 IMAGE = "example/tiny:1"
-PIPELINE = f"""edition = 2
-image = "{IMAGE}"
+PIPELINE = f"""image = "{IMAGE}"
 
 [[stages]]
 name = "report"

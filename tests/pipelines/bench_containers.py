@@ -13,9 +13,7 @@ from pathlib import Path
 from engines import Engine
 from support import ENVIRONMENT
 
-PIPELINE = """edition = 2
-
-[[stages]]
+PIPELINE = """[[stages]]
 name = "upper"
 image = "{image}"
 shell = 'tr a-z A-Z < "$WORK_INPUT" > "$WORK_OUTPUT_DIR/$WORK_INPUT_STEM.txt"'

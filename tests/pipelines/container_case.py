@@ -82,9 +82,9 @@ class Case:
         (self.dir / name).write_text(text)
         (self.dir / name).chmod(0o755 if text.startswith("#!") else 0o644)
 
-    def define(self, *stages: dict[str, Any], edition: int = 2, **top: object) -> None:
+    def define(self, *stages: dict[str, Any], **top: object) -> None:
         """Writes the pipeline file. By default, its image is the red one, and a job has one attempt."""
-        top = {"name": self.name, "image": self.red} | ({"edition": 2} if edition == 2 else {}) | top
+        top = {"name": self.name, "image": self.red} | top
         top["stages"] = [{"name": "step", "job": {"max_attempts": 1}} | it for it in stages]
         self.write(FILE, json.dumps(top))
 

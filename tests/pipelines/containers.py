@@ -426,27 +426,17 @@ def killed_worker_and_supervisor(case: Case) -> None:
 # The cache
 
 
-def rebuild_locally(case: Case, edition: int) -> None:
-    case.engine("tag", case.red, tag := case.engine.new_tag())
-    # In edition 2, only the content of an image counts, and not its name.
-    case.define(COLOR, image=case.red if edition == 2 else tag, edition=edition)
-    contains(first := case.result(*case.local), "red")
-    case.define(COLOR, image=tag, edition=edition)
-    equal(case.result(*case.local), first)
-    case.engine("tag", case.blue, tag)
-    if edition == 2:
-        contains(case.call("pipeline", "run", FILE, "1", *case.local, "--dry-run"), "the image has changed")
-    contains(case.result(*case.local), "blue")
-
-
 @short
 def rebuilt_tag(case: Case) -> None:
-    rebuild_locally(case, 2)
-
-
-@long
-def rebuilt_tag_without_edition(case: Case) -> None:
-    rebuild_locally(case, 1)
+    case.engine("tag", case.red, tag := case.engine.new_tag())
+    # Only the content of an image counts, and not its name.
+    case.define(COLOR, image=case.red)
+    contains(first := case.result(*case.local), "red")
+    case.define(COLOR, image=tag)
+    equal(case.result(*case.local), first)
+    case.engine("tag", case.blue, tag)
+    contains(case.call("pipeline", "run", FILE, "1", *case.local, "--dry-run"), "the image has changed")
+    contains(case.result(*case.local), "blue")
 
 
 @short

@@ -13,9 +13,7 @@ from projects import FILE, MODES, ClusterProject, Project, log_command, open_pro
 STAGES = ("thumbnail", "encode", "index")
 # A younger file could change again without a new time stamp, so Quorate may read it in each run.
 SETTLED_S = 2.1
-PIPELINE = """edition = 2
-
-[[stages]]
+PIPELINE = """[[stages]]
 name = "thumbnail"
 publish = true
 shell = '{thumbnail}; head -n 1 "$WORK_INPUT" > "$WORK_OUTPUT_DIR/$WORK_INPUT_STEM.jpg"'

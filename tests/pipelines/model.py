@@ -18,8 +18,7 @@ KEPT = 3
 # The places in the commands at which a test can pause or fail them, in the order in which a film passes them.
 POINTS = ("split", "emitted", "keep", "encode", "encoded", "assemble", "index")
 
-PIPELINE = r"""edition = 2
-cache_max_bytes = {cache_max_bytes}
+PIPELINE = r"""cache_max_bytes = {cache_max_bytes}
 
 [[stages]]
 name = "split"

@@ -49,11 +49,11 @@ const RUNNER: &[&[&str]] = &[
     &["local"],
     &["runner"],
     &["definition"],
-    // Edition 1 has its own version of a step in each of the others.
-    &["choice", "results", "run", "edition1"],
+    &["choice", "results"],
+    &["run"],
     &["failures"],
     &["watch", "watch_dir"],
-    &["builder"],
+    &["builder", "manage"],
 ];
 
 /// The modules of `cli/src`, in the same form.

@@ -8,7 +8,7 @@ use crate::table::Table;
 use bytes::Bytes;
 use clap::Args;
 use quorate_core::text::count;
-use quorate_runner::results::download;
+use quorate_runner::download;
 use quorate_work_queue::Queue;
 use quorate_work_queue::machine::{BatchId, Blob, JobId, State};
 use serde::Serialize;

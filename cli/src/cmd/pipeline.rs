@@ -10,16 +10,15 @@ use crate::pipeline::clean::Clean;
 use crate::pipeline::options::Resume;
 use crate::pipeline::results::Results;
 use crate::pipeline::shell::Shell;
-use crate::pipeline::start::{Start, spec_of};
+use crate::pipeline::start::Start;
 use crate::pipeline::watch::{Mode, WatchOptions};
 use crate::pipeline::{graph, image_env, workers};
 use crate::runtime::block_on;
 use crate::view::{List, Page, RunReport, nodes};
 use clap::{Args, Subcommand};
 use quorate_runner::agent::{self, Images, JobExecutor, OwnImage};
-use quorate_runner::choice;
 use quorate_runner::definition::{self, Definition};
-use quorate_runner::run::stale;
+use quorate_runner::{PipelineRef, warn_of_commands};
 use quorate_work_queue::Error;
 use quorate_work_queue::pipelines::{Run, RunId, Stage};
 use quorate_work_queue::queues::Name;
@@ -33,7 +32,6 @@ use std::path::{Path, PathBuf};
 #[command(after_help = r#"Example:
   quorate pipeline run shout.toml *.txt --local --to out
 With this shout.toml:
-  edition = 2
   [[stages]]
   name = "shout"
   shell = 'tr a-z A-Z < "$WORK_INPUT" > "$WORK_OUTPUT_DIR/$WORK_INPUT_STEM.txt"'
@@ -59,7 +57,6 @@ It also receives these variables:
   WORK_ROUTE_FILE         a splitter writes the routes of its item here, one per line
   WORK_MANIFEST_FILE      for a join or reduce stage: its items, whose payloads are the lines of
                           WORK_ITEM_FILE, and whose files are in WORK_INPUT_DIR
-In edition 2, also these:
   WORK_INPUT              the file of the item, if it has exactly one
   WORK_INPUT_STEM         the name of that file, without its extension
   WORK_ORIGIN_STEM        the same for the input of the run from which the item comes
@@ -272,14 +269,25 @@ impl Pipeline {
             Command::Work(work) => work.run(output),
             Command::Run(WithClient { args, client }) => {
                 let run = Box::pin(args.run(&client, output));
-                match client.local {
-                    true => workers::block_on(run),
-                    false => block_on(run),
+                if client.local {
+                    workers::block_on(run)
+                } else {
+                    block_on(run)
                 }
             }
             Command::Show(WithClient { args, client }) => block_on(async {
                 let definition = Definition::of(&args.pipeline)?;
-                let spec = spec_of(&definition, &client).await?;
+                let spec = match definition.spec {
+                    Some(spec) => spec,
+                    None => {
+                        client
+                            .queue()
+                            .await?
+                            .pipeline(definition.name.as_str(), None)
+                            .await?
+                            .spec
+                    }
+                };
                 if !args.svg {
                     return output.print(&spec);
                 }
@@ -287,15 +295,8 @@ impl Pipeline {
                 output.print_text(&svg, &serde_json::json!({"svg": svg}))
             }),
             Command::Apply(WithClient { args, client }) => block_on(async {
-                let definition = Definition::from_file(&args.file)?;
-                if let Some(spec) = &definition.spec {
-                    stale::warn_of_commands(spec, &definition.dir, &[], &output.events());
-                }
                 let runner = client.connect().await?.runner();
-                let definition = definition
-                    .with_files(Some(&runner), &output.events())
-                    .await?;
-                output.print(&definition.apply_to(&runner).await?)
+                output.print(&runner.apply(&args.file, &output.events()).await?)
             }),
             Command::List(client) => {
                 block_on(async { output.print(&List(client.queue().await?.pipelines().await?)) })
@@ -343,28 +344,23 @@ impl Pipeline {
                 options.watch(&to, (&run, &view), mode, output).await
             }),
             Command::Results { run, results } => block_on(async {
-                let definition = Definition::of(&run.args.pipeline)?;
+                let pipeline = PipelineRef::of_argument(&run.args.pipeline);
                 let (to, run) = if results.is_copy() {
                     run.open().await?
                 } else {
                     run.open_to_read().await?
                 };
-                results.run(&to, &definition, &run, output).await
+                results.run(&to, pipeline, &run, output).await
             }),
             Command::Shell(WithClient { args, client }) => {
                 block_on(Box::pin(args.run(&client, output)))
             }
             Command::Retry { run, resume } => block_on(async {
-                let definition = Definition::of(&run.args.pipeline)?;
+                let pipeline = PipelineRef::of_argument(&run.args.pipeline);
                 let (to, run) = run.open().await?;
-                choice::retry(
-                    &to.runner(),
-                    definition,
-                    &run,
-                    &resume.options(),
-                    &output.events(),
-                )
-                .await?;
+                to.runner()
+                    .retry(pipeline, run.id(), &resume.options(), &output.events())
+                    .await?;
                 output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
             Command::Cancel(run) => block_on(async {
@@ -403,7 +399,7 @@ impl Work {
             task,
             output,
             async |queue, mut config, shutdown| {
-                stale::warn_of_commands(&spec, dir, &config.env, &output.events());
+                warn_of_commands(&spec, dir, &config.env, &output.events());
                 if !self.shard.is_empty() {
                     let shards = Vec::from_iter(self.shard.iter().map(u32::to_string));
                     config.provides = config

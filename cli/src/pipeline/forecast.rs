@@ -4,8 +4,7 @@ use crate::advice::Adviser;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::on_one_line;
-use quorate_runner::agent::StageForecast;
-use quorate_runner::results::Removals;
+use quorate_runner::{Removals, StageForecast};
 use quorate_work_queue::queues::Name;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -85,9 +84,11 @@ impl Render for Report {
 
 fn reasons(stage: &StageForecast) -> String {
     let reasons = stage.reasons.iter();
-    let reasons = Vec::from_iter(reasons.map(|(reason, jobs)| format!("{reason} ({jobs})")));
-    match reasons.is_empty() {
-        true => "-".to_owned(),
-        false => reasons.join(", "),
+    let reasons: Vec<String> = reasons
+        .map(|(reason, jobs)| format!("{reason} ({jobs})"))
+        .collect();
+    if reasons.is_empty() {
+        return "-".to_owned();
     }
+    reasons.join(", ")
 }

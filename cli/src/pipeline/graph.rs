@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn several_stages_receive_the_input_and_show_their_options() {
-        let yaml = "{edition: 2, stages: [{name: a, publish: true, params: {p: '<'}, shell: cat}, {name: b}, {name: c, from: [a, b]}]}";
+        let yaml = "{stages: [{name: a, publish: true, params: {p: '<'}, shell: cat}, {name: b}, {name: c, from: [a, b]}]}";
         let mut spec = quorate_work_queue::pipelines::PipelineSpec::from_yaml(yaml).unwrap();
         spec.check(&quorate_work_queue::queues::Name::new("p").unwrap())
             .unwrap();

@@ -1,4 +1,4 @@
-//! The groups of flags that describe a run, and their values for the runner.
+//! The groups of flags that describe a run, and how they reach its builder.
 
 use crate::endpoint::EndpointFlags;
 use crate::errors::{Failure, Outcome};
@@ -6,11 +6,9 @@ use crate::parse;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_runner::agent::Secrets;
-use quorate_runner::choice::ResumeOptions;
 use quorate_runner::inputs::Items;
 use quorate_runner::local::SLOTS_MAX;
-use quorate_runner::results::{Destination, Prune};
-use quorate_runner::run::WorkerOptions;
+use quorate_runner::{Destination, Prune, ResumeOptions, RunBuilder};
 use quorate_work_queue::queues::Name;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -30,6 +28,16 @@ pub(crate) struct ItemOptions {
 impl ItemOptions {
     pub(crate) fn parse(&self) -> Outcome<Items> {
         Ok(Items::parse(self.template.as_deref(), &self.label)?)
+    }
+
+    pub(super) fn add_to(&self, mut run: RunBuilder) -> RunBuilder {
+        if let Some(template) = &self.template {
+            run = run.template(template);
+        }
+        for (key, value) in &self.label {
+            run = run.label(key, value);
+        }
+        run
     }
 }
 
@@ -52,17 +60,27 @@ impl Resume {
             from: self.from.clone(),
         }
     }
+
+    pub(super) fn add_to(&self, mut run: RunBuilder) -> RunBuilder {
+        if self.resume {
+            run = run.resume();
+        }
+        if let Some(stage) = &self.from {
+            run = run.from(stage.as_str());
+        }
+        run
+    }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyOptions {
-    /// Copy the payloads and files of the results to this directory; without edition 2, as INDEX-NAME
+    /// Copy the payloads and files of the results to this directory
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-    /// Omit the index, and put each result into the directory of its input, below the common directory of all inputs; edition 2 always does
-    #[arg(long, requires = "to")]
-    keep_paths: bool,
-    /// In edition 2: remove all old results, such as those of deleted inputs and of other parameters
+    /// Put each result into the directory of its input, which is the default
+    #[arg(long = "keep-paths", requires = "to")]
+    _keep_paths: bool,
+    /// Remove all old results, such as those of deleted inputs and of other parameters
     #[arg(long, requires = "to")]
     prune: bool,
     /// Like --prune, even if so many inputs are gone that a disk seems to be missing
@@ -79,7 +97,6 @@ impl CopyOptions {
         };
         Some(Destination {
             dir: self.to.clone()?,
-            keeps_paths: self.keep_paths,
             prune,
         })
     }
@@ -108,18 +125,32 @@ pub(crate) struct LocalOptions {
 }
 
 impl LocalOptions {
-    pub(super) fn options(&self) -> Outcome<WorkerOptions> {
-        Ok(WorkerOptions {
-            slots: self.slots.map(usize::from),
-            provides: self.provides.join(" ").parse()?,
-            env: self
-                .env
-                .iter()
-                .filter_map(|text| parse::variable(text))
-                .collect(),
-            secrets: Secrets::from_environment(&self.secret).map_err(Failure::config)?,
-            engine: self.engine.clone(),
-            endpoint: self.endpoint.options(),
-        })
+    pub(super) fn add_to(&self, mut run: RunBuilder) -> Outcome<RunBuilder> {
+        run = run.provides(self.provides.join(" ").parse()?);
+        if let Some(slots) = self.slots {
+            run = run.slots(slots.into());
+        }
+        for (name, value) in self.env.iter().filter_map(|text| parse::variable(text)) {
+            run = run.env(name, value);
+        }
+        let secrets = Secrets::from_environment(&self.secret).map_err(Failure::config)?;
+        for (name, value) in secrets.variables() {
+            run = run.secret(name, value);
+        }
+        if let Some(engine) = &self.engine {
+            run = run.engine(engine);
+        }
+
+        let endpoint = self.endpoint.options();
+        if endpoint.has_files {
+            run = run.http_files();
+        }
+        if let Some(file) = endpoint.token_file {
+            run = run.http_token_file(file);
+        }
+        if endpoint.no_backoff {
+            run = run.http_no_backoff();
+        }
+        Ok(run)
     }
 }

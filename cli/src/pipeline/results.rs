@@ -7,8 +7,7 @@ use crate::output::{Output, write_out};
 use crate::view::List;
 use clap::Args;
 use futures::TryStreamExt as _;
-use quorate_runner::definition::Definition;
-use quorate_runner::results::WrittenFile;
+use quorate_runner::{PipelineRef, WrittenFile};
 use quorate_work_queue::pipelines::{ItemView, Run, RunState};
 use serde_json::json;
 
@@ -33,15 +32,16 @@ impl Results {
     pub(crate) async fn run(
         &self,
         to: &Connection,
-        definition: &Definition,
+        pipeline: PipelineRef,
         run: &Run,
         output: Output,
     ) -> Outcome {
         let state = run.view().await?.state;
         let items = || run.results().try_collect::<Vec<ItemView>>();
         if let Some(destination) = self.copy.destination() {
-            let files = destination
-                .deliver(&to.runner(), definition, run, &output.events())
+            let files = to
+                .runner()
+                .copy_results(pipeline, run.id(), &destination, &output.events())
                 .await?;
             let document = |file: &WrittenFile| json!({"path": file.path.to_string_lossy(), "index": file.index});
             let files: Vec<_> = files.iter().map(document).collect();

@@ -1,4 +1,4 @@
-//! `quorate pipeline run`: passes its flags to the runner, which chooses the run, and shows that run.
+//! `quorate pipeline run`: passes its flags to the builder of the runner, which chooses the run, and shows that run.
 
 use super::forecast::Report;
 use super::options::{CopyOptions, ItemOptions, LocalOptions, Resume};
@@ -9,14 +9,8 @@ use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::{local, parse};
 use clap::{ArgGroup, Args};
-use quorate_runner::LocalHost;
-use quorate_runner::definition::Definition;
-use quorate_runner::inputs::{self, Source};
-use quorate_runner::results::Prune;
-use quorate_runner::run::{Ending, LocalWorkers, RunRequest, StartedRun, ValidatedRun};
-use quorate_work_queue::pipelines::PipelineSpec;
+use quorate_runner::{Ending, LocalHost, PipelineRef, Prune, RunBuilder, StartedRun};
 use quorate_work_queue::workers::CancellationToken;
-use std::path::Path;
 use std::sync::Arc;
 
 /// The arguments of `quorate pipeline run`.
@@ -70,19 +64,31 @@ pub(crate) struct Start {
 
 impl Start {
     pub(crate) async fn run(self, target: &Target, output: Output) -> Outcome {
-        let request = self.validate(target, output).await?;
+        let pipeline = PipelineRef::of_argument(&self.pipeline);
+        // A local state is opened only for a valid request, so that a mistake leaves nothing behind.
+        let (builder, cluster) = if target.local {
+            (RunBuilder::local(local::DIR, pipeline.clone()), None)
+        } else {
+            let cluster = target.connect().await?;
+            (cluster.runner().run(pipeline.clone()), Some(cluster))
+        };
+        let builder = self.add_to(builder)?;
         if self.dry_run {
-            return self.forecast(&request, target, output).await;
+            return self.forecast(builder, &pipeline, output).await;
         }
-        let to = target.connect_or_create().await?;
+
+        let request = builder.validate(&output.events()).await?;
+        let to = match cluster {
+            Some(cluster) => cluster,
+            None => target.connect_or_create().await?,
+        };
         let _queries = to.host.as_ref().and_then(LocalHost::serve_queries);
-        release::compare(&self.pipeline, &request.hashed_definition().await?, output).await?;
+        release::compare(&pipeline, &request.hashed_spec().await?, output).await?;
         let runner = to.runner();
-        let mut started = request.start(&runner).await?;
         if !self.watch && !target.local && self.copy.destination().is_none() {
-            started.feed().await?;
-            return output.print(&started.run.view().await?);
+            return output.print(&request.submit(&runner).await?);
         }
+        let mut started = request.start(&runner).await?;
         loop {
             let ending = self.follow(&started, &to, output).await?;
             match started.successor(&ending).await? {
@@ -92,61 +98,36 @@ impl Start {
         }
     }
 
-    async fn validate(&self, target: &Target, output: Output) -> Outcome<ValidatedRun> {
-        let events = output.events();
-        let definition = Definition::of(&self.pipeline)?;
-        let items = self.items.parse()?;
-        let inputs = inputs::read(&self.inputs, &self.exclude, self.stdin(), &events)?;
-        let mut workers = None;
-        if target.local {
-            let options = self.workers.options()?;
-            workers = Some(LocalWorkers::new(
-                &definition,
-                Path::new(local::DIR),
-                options,
-            )?);
-        }
-        let spec = spec_of(&definition, target).await?;
-        let params = self
-            .param
-            .iter()
-            .map(|(name, value)| (name.to_string(), value.to_string()));
-        let request = RunRequest {
-            definition,
-            items,
-            key: self.key.clone(),
-            params: params.collect(),
-            resume: self.resume.options(),
-            destination: self.copy.destination(),
-            workers,
-            is_dry: self.dry_run,
-            events,
-        };
-        Ok(request.validate(spec, inputs).await?)
-    }
-
-    fn stdin(&self) -> Option<Source> {
+    /// Passes the flags to the builder.
+    fn add_to(&self, mut run: RunBuilder) -> Outcome<RunBuilder> {
+        run = self.inputs.iter().fold(run, RunBuilder::inputs);
+        run = self.exclude.iter().fold(run, RunBuilder::exclude);
         if self.lines {
-            Some(Source::Lines)
-        } else if self.json_lines {
-            Some(Source::JsonLines)
-        } else {
-            None
+            run = run.lines();
         }
+        if self.json_lines {
+            run = run.json_lines();
+        }
+        if let Some(key) = &self.key {
+            run = run.key(key);
+        }
+        for (name, value) in &self.param {
+            run = run.param(name, value);
+        }
+        if let Some(to) = self.copy.destination() {
+            run = run.to(to.dir).prune(to.prune);
+        }
+        run = self.items.add_to(run);
+        run = self.resume.add_to(run);
+        self.workers.add_to(run)
     }
 
     /// Prints what a run would do.
-    async fn forecast(&self, request: &ValidatedRun, target: &Target, output: Output) -> Outcome {
-        // Before the first local run, nothing is cached, and a dry run creates no state.
-        let mut runner = None;
-        if !target.local || local::exists() {
-            runner = Some(target.connect().await?.runner());
-        }
-        let definition = request.hashed_definition().await?;
-        release::compare(&self.pipeline, &definition, output).await?;
-        let dry = request.forecast(runner.as_ref()).await?;
+    async fn forecast(&self, run: RunBuilder, pipeline: &PipelineRef, output: Output) -> Outcome {
+        let dry = run.dry_run(&output.events()).await?;
+        release::compare(pipeline, &dry.spec, output).await?;
         output.print(&Report {
-            pipeline: definition.name,
+            pipeline: dry.pipeline,
             items: dry.items,
             stages: dry.stages,
             removals: dry.removals,
@@ -207,13 +188,4 @@ impl Start {
             }),
         }
     }
-}
-
-/// Returns the content of the file of a pipeline, or else its stored definition.
-pub(crate) async fn spec_of(definition: &Definition, target: &Target) -> Outcome<PipelineSpec> {
-    if let Some(spec) = &definition.spec {
-        return Ok(spec.clone());
-    }
-    let queue = target.queue().await?;
-    Ok(queue.pipeline(definition.name.as_str(), None).await?.spec)
 }

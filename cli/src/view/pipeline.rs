@@ -35,7 +35,7 @@ pub(crate) fn nodes(spec: &PipelineSpec) -> Vec<Node> {
             name: stage.name.to_string(),
             kind: stage.kind.to_string(),
             notes: notes(stage),
-            detail: detail(stage, spec.is_edition_2()),
+            detail: detail(stage),
             queue: stage.queue.as_ref().map(ToString::to_string),
             from: from.collect(),
         }
@@ -44,7 +44,7 @@ pub(crate) fn nodes(spec: &PipelineSpec) -> Vec<Node> {
 }
 
 /// Returns the rule of a stage, and its command or endpoint.
-fn detail(stage: &Stage, is_edition_2: bool) -> String {
+fn detail(stage: &Stage) -> String {
     let mut parts = Vec::from_iter(stage.shards.map(|shards| count(shards, "shard")));
     parts.extend(stage.label.as_ref().map(|label| match stage.kind {
         StageKind::Filter if stage.values.is_empty() => format!("keeps {label}"),
@@ -54,7 +54,7 @@ fn detail(stage: &Stage, is_edition_2: bool) -> String {
     parts.extend(stage.http.iter().map(|url| format!("POST {url}")));
     let words = match &stage.command[..] {
         [_, option, script] if option == "-c" => std::slice::from_ref(script),
-        [shell @ .., script] if is_edition_2 && (shell == Stage::SHELL || shell == Stage::BASH) => {
+        [shell @ .., script] if shell == Stage::SHELL || shell == Stage::BASH => {
             std::slice::from_ref(script)
         }
         words => words,

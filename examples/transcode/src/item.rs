@@ -104,7 +104,12 @@ pub enum Piece {
         source: AudioSource,
     },
     /// An audio track that is passed on as it is.
-    CopiedAudio { number: usize, source: AudioSource },
+    CopiedAudio {
+        /// Its number, from 1.
+        number: usize,
+        /// Its stream and its start.
+        source: AudioSource,
+    },
     /// A chunk.
     Chunk {
         /// Its number, from 0.
@@ -161,6 +166,8 @@ pub struct Contract {
     pub progress: Option<PathBuf>,
     /// The items of the previous stage, for a join.
     pub manifest: Option<PathBuf>,
+    /// The name of the film without its extension, in a run that `quorate pipeline run` has started.
+    pub origin_stem: Option<PathBuf>,
 }
 
 impl Contract {
@@ -183,6 +190,7 @@ impl Contract {
             outputs: required("WORK_OUTPUT_DIR")?,
             progress: optional("WORK_PROGRESS_FILE"),
             manifest: optional("WORK_MANIFEST_FILE"),
+            origin_stem: optional("WORK_ORIGIN_STEM"),
         })
     }
 
@@ -203,6 +211,17 @@ impl Contract {
     /// others follow in the order of their names when the command has succeeded.
     fn items(&self) -> Result<PathBuf, Failure> {
         let dir = self.outputs.join("items");
+        fs::create_dir_all(&dir).map_err(cannot("create", &dir))?;
+        Ok(dir)
+    }
+
+    /// Returns the directory for the files of the finished film. In the directory of `--to`, each film needs its own.
+    fn results(&self) -> Result<PathBuf, Failure> {
+        let Some(stem) = &self.origin_stem else {
+            return self.items();
+        };
+        // The extension keeps the name apart from `items`.
+        let dir = self.outputs.join(format!("{}.film", stem.display()));
         fs::create_dir_all(&dir).map_err(cannot("create", &dir))?;
         Ok(dir)
     }
@@ -254,8 +273,7 @@ fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
             recipe,
         } => {
             let input = contract.input()?;
-            let (encoded, verdict) =
-                encode::checked_chunk(tools, &recipe, &chunk, &input, outputs)?;
+            let (encoded, verdict) = encode::chunk(tools, &recipe, &chunk, &input, outputs)?;
             Made::Chunk {
                 number,
                 frames,

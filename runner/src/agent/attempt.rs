@@ -18,6 +18,7 @@ use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{blocking, is_value_or_command_result};
 use quorate_work_queue::machine::{Completion, Failure, Lease, Settlement, limits};
 use quorate_work_queue::{Context, Queue};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -45,7 +46,7 @@ pub(super) struct Attempt<'a> {
 pub(super) struct PreparedAttempt {
     /// The prefix of the files that it stores.
     pub(super) prefix: String,
-    /// The variables of edition 2.
+    /// The variables of its stage.
     pub(super) variables: Variables,
     pub(super) checkpoints: Checkpoints,
 }
@@ -169,7 +170,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Fetches the files of the attempt. Returns the prefix for the files that it stores, and the variables of edition 2.
+    /// Fetches the files of the attempt. Returns the prefix for the files that it stores, and the variables of its stage.
     async fn fetch(&self, dir: &AttemptDir) -> Result<(String, Variables), Failure> {
         let blobs = self.workspace.blobs.as_ref();
         let mut prefix = String::new();
@@ -211,10 +212,15 @@ impl<'a> Attempt<'a> {
                 .await
                 .map_err(cannot_start("cannot restore the checkpoint"))?;
         }
-        let Some(job) = self.keyed else {
-            return Ok((prefix, Vec::new()));
-        };
         let input = input.map(|path| dir.path().join(path));
+        let Some(job) = self.keyed else {
+            // A run without an edition can be resumed with a command that reads these variables.
+            let env = match self.lease.stage {
+                Some(_) => super::cache::item_variables(&BTreeMap::new(), self.lease, input),
+                None => Vec::new(),
+            };
+            return Ok((prefix, env));
+        };
         let env = Box::pin(job.prepare(self.workspace, self.lease, input)).await;
         Ok((
             prefix,

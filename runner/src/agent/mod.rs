@@ -19,7 +19,7 @@
 //! | `WORK_JOB_ID`, `WORK_ATTEMPT`, `WORK_QUEUE`, `WORK_BATCH_ID`, `WORK_BATCH_INDEX` | IDs and numbers of the job; the last two only for jobs of batches |
 //! | `WORK_SCHEDULE`, `WORK_TICK` | for a job of a schedule: the name of the schedule and the time of the tick |
 //! | `WORK_RUN`, `WORK_STAGE`, `WORK_SHARD`, `WORK_EMIT_FILE`, `WORK_ROUTE_FILE` | for a job of a pipeline: see docs/pipelines.md |
-//! | `WORK_INPUT`, `WORK_INPUT_STEM`, `WORK_ORIGIN_STEM`, `WORK_PARAM_NAME`, `WORK_FILES_DIR` | for a job of a pipeline in edition 2: see docs/pipelines.md |
+//! | `WORK_INPUT`, `WORK_INPUT_STEM`, `WORK_ORIGIN_STEM`, `WORK_PARAM_NAME`, `WORK_FILES_DIR` | for a job of a pipeline: see docs/pipelines.md |
 //! | `TRACEPARENT` | W3C trace context of the attempt or of the enqueuer, if any |
 //!
 //! Exit code 0 completes the job, 75 means that it cannot run now, and 65 that no attempt can succeed. Any other exit is a
@@ -91,7 +91,6 @@ pub use pipeline::{run_stages, run_stages_in};
 #[doc(hidden)]
 pub use progress::parse::Parser as ProgressParser;
 pub use quorate_core::supervisor::{self, Helper};
-pub(crate) use scripts::has_extension as has_script_extension;
 pub(crate) use scripts::{has_unchecked_pipe, undeclared_modules};
 pub use scripts::{script_paths, undeclared_files};
 pub use secrets::{SecretError, Secrets};

@@ -36,7 +36,6 @@ pub async fn run_stages(
 }
 
 /// Like [`run_stages`], with options for the stages that have an image.
-#[doc(hidden)]
 pub async fn run_stages_in(
     images: &Images,
     queue: &Queue,
@@ -64,10 +63,7 @@ pub async fn run_stages_in(
         if stage.image.is_none()
             && let Some(problem) = Scripts::new(&stage.command, dir, &config.env).problem()
         {
-            if spec.is_edition_2() {
-                return Err(Error::invalid(format!("stage {}: {problem}", stage.name)).into());
-            }
-            tracing::warn!(stage = %stage.name, "{problem}");
+            return Err(Error::invalid(format!("stage {}: {problem}", stage.name)).into());
         }
         let within = |error: StartError| Error::invalid(format!("stage {}: {error}", stage.name));
         let place = Box::pin(images.place(stage.image.as_deref(), stage.resources.as_ref())).await;
@@ -213,20 +209,26 @@ fn with_commands(provides: Resources, pipeline: &Name, stages: &[&Stage]) -> Res
     {
         return provides;
     }
-    let mut commands = Vec::from_iter(stages.iter().map(|stage| stage.command_label(pipeline)));
-    for stage in stages {
-        let label = label_with_line_ends(stage, pipeline, "\r\n");
-        if commands.len() < limits::RESOURCE_LABELS_MAX && !commands.contains(&label) {
-            commands.push(label);
+    let mut commands: Vec<String> = stages
+        .iter()
+        .map(|stage| stage.command_label(pipeline))
+        .collect();
+    for end in ["\n", "\r\n"] {
+        for stage in stages {
+            let label = label_without_edition(stage, pipeline, end);
+            if commands.len() < limits::RESOURCE_LABELS_MAX && !commands.contains(&label) {
+                commands.push(label);
+            }
         }
     }
     provides.labels(Stage::COMMANDS, commands.iter().map(String::as_str))
 }
 
-/// Returns the label that a stage has if the lines of its command end like this. Version 0.1.0 stored the line ends of the file,
-/// and a worker with the same file must still serve such a pipeline.
-fn label_with_line_ends(stage: &Stage, pipeline: &Name, end: &str) -> String {
+/// Returns the label that a stage has in a stored pipeline without an edition, if the lines of its command end like this. A worker
+/// with the same commands serves such a pipeline too. Version 0.1.0 stored the line ends of the file.
+fn label_without_edition(stage: &Stage, pipeline: &Name, end: &str) -> String {
     let mut stage = stage.clone();
+    stage.cache = None;
     for word in &mut stage.command {
         *word = word.replace("\r\n", "\n").replace('\n', end);
     }
@@ -241,7 +243,7 @@ fn compare(
     version: u64,
     remedy: &str,
 ) -> Result<(), Error> {
-    let label = |stage: &Stage| label_with_line_ends(stage, pipeline, "\n");
+    let label = |stage: &Stage| label_without_edition(stage, pipeline, "\n");
     let is_same = own.is_some_and(|own| label(own) == label(stored));
     let mut what = stored
         .http

@@ -87,19 +87,17 @@ impl ShellRequest<'_> {
         let mut env: Vec<_> = of_attempt
             .map(|(name, value)| (name.into(), value))
             .collect();
-        if stage::is_edition_2(&lease) {
-            let run = queue.open_run(self.info.pipeline.as_str(), self.info.run)?;
-            let params = key::params(self.stage, &run.view().await?.params);
-            let input = input.map(|path| dir.path().join(path));
-            let mut variables = item_variables(&params, &lease, input);
-            let copied = self.copy_declared_files(&setup);
-            variables.extend(copied.map_err(|failure| Error::config(failure.error))?);
-            env.extend(
-                variables
-                    .into_iter()
-                    .map(|(name, value)| (name.into(), value)),
-            );
-        }
+        let run = queue.open_run(self.info.pipeline.as_str(), self.info.run)?;
+        let params = key::params(self.stage, &run.view().await?.params);
+        let input = input.map(|path| dir.path().join(path));
+        let mut variables = item_variables(&params, &lease, input);
+        let copied = self.copy_declared_files(&setup);
+        variables.extend(copied.map_err(|failure| Error::config(failure.error))?);
+        env.extend(
+            variables
+                .into_iter()
+                .map(|(name, value)| (name.into(), value)),
+        );
         env.push(("PS1".into(), format!("{}$ ", self.stage.name).into()));
         Ok(JobShell { dir, setup, env })
     }

@@ -17,7 +17,7 @@ pub(super) struct Workspace {
     pub(super) blobs: Option<Blobs>,
     pub(super) renames: Renames,
     pub(super) declared: DeclaredFiles,
-    /// The warning that edition 1 flattens directories.
+    /// The warning that a pipeline without an edition flattens directories.
     pub(super) flattened: Once,
 }
 

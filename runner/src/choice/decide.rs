@@ -1,4 +1,4 @@
-//! Decides which run serves a request in edition 2, and which runs it replaces. It does no I/O.
+//! Decides which run serves a request, and which runs it replaces. It does no I/O.
 //!
 //! An unfinished run continues only if its results will equal those of a new run. In any doubt a new run starts, which costs
 //! little, because the cache has the finished work. Only `--resume` and `--key` keep a run whose work may be outdated.
@@ -9,7 +9,7 @@ use super::known::{KnownRun, cancel_hint, check_alone};
 use super::resume::ResumeOptions;
 use crate::error::{Error, Result};
 use quorate_core::error::Hint;
-use quorate_work_queue::pipelines::{PipelineSpec, RunId, RunState};
+use quorate_work_queue::pipelines::{PipelineSpec, RunId, RunState, Stage};
 use quorate_work_queue::queues::Name;
 
 const OTHER_WORK: &str =
@@ -354,7 +354,8 @@ impl<'a> Choice<'a> {
 
 /// Whether a new run would take all valid work of this one from the cache, and would not try a skipped job again.
 pub(crate) fn is_cheap_to_repeat(spec: &PipelineSpec, run: &KnownRun) -> bool {
-    spec.stages.iter().all(|stage| stage.cache != Some(false)) && !run.has_uncached_jobs
+    let repeats_no_job = |stage: &Stage| !stage.has_jobs() || stage.cache == Some(true);
+    spec.stages.iter().all(repeats_no_job) && !run.has_uncached_jobs
 }
 
 fn with_from(work: &str, from: Option<&Name>) -> String {

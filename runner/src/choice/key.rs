@@ -1,4 +1,4 @@
-//! The key that is derived for a run of edition 2. It is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
+//! The key that is derived for a run. It is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
 
 use crate::agent;
 use crate::hashes::stamp::Stamp;
@@ -13,7 +13,7 @@ const KIND: &str = "edition2";
 pub(super) const FROM: &str = "-from-";
 
 /// The fields of a stage that version 0.1.2 lacks, with their defaults. Without them, the keys of its runs stay the same.
-pub(crate) const FIELDS_AFTER_0_1_2: &str = r#","bash":null,"keep_times":false"#;
+const FIELDS_AFTER_0_1_2: &str = r#","bash":null,"keep_times":false"#;
 
 /// The names and values of the variables of local workers.
 pub(crate) type Env = [(OsString, OsString)];
@@ -47,6 +47,14 @@ pub(crate) fn is_work_key(key: &str) -> bool {
     let work = key.split_once(FROM).map_or(key, |(work, _)| work);
     let parts = work.split_once('-');
     parts.is_some_and(|(kind, hash)| kind == KIND && is_hash(hash))
+}
+
+/// If a key was derived for a run of edition 1, returns its hash of the variables, which is empty if it has none. Such a key is
+/// `input-HASH`. `-HASH` follows for its scripts, and `-envHASH` for its variables.
+pub(crate) fn env_of_old_key(key: &str) -> Option<&str> {
+    let (work, env) = key.split_once("-env").unwrap_or((key, ""));
+    let mut hashes = work.strip_prefix("input-")?.split('-');
+    hashes.all(is_hash).then_some(env)
 }
 
 /// Returns a stage without the parts that cannot change its results.

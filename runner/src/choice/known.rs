@@ -1,4 +1,4 @@
-//! What the choice of a run knows about the earlier runs of a pipeline, in each edition.
+//! What the choice of a run knows about the earlier runs of a pipeline.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::error::Error;
@@ -16,7 +16,7 @@ pub(crate) struct KnownRun {
     pub(crate) state: RunState,
     /// The version of the pipeline.
     pub(crate) version: u64,
-    /// The hash of the items and the parameters. Version 0.1.0 stored none.
+    /// The hash of the items and the parameters.
     pub(crate) fingerprint: Option<u64>,
     /// Whether only dead jobs are left.
     pub(crate) is_stuck: bool,
@@ -56,7 +56,7 @@ fn has_unfinished_jobs(view: &RunView) -> bool {
 }
 
 /// Refuses a new local run if another one has waiting jobs. The runs share their queues, so those jobs would come first.
-pub(crate) fn check_alone<'a>(
+pub(super) fn check_alone<'a>(
     pipeline: &Name,
     others: impl IntoIterator<Item = &'a KnownRun>,
 ) -> Result<(), Error> {

@@ -1,24 +1,24 @@
 //! Chooses the run that serves a request, so that the same request continues the same run and never keeps a stale result.
 //!
 //! `key` derives a key from all work. `decide` compares it with the earlier runs, and returns steps. This module gathers the
-//! facts for that decision, and executes the steps. `edition1` has the rules for a file without `edition = 2`.
+//! facts for that decision, and executes the steps.
 
 mod decide;
 pub(crate) mod key;
 pub(crate) mod known;
 mod lost;
 mod repeated;
-pub(crate) mod resume;
+mod resume;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 pub(crate) use decide::{Key, is_cheap_to_repeat};
 pub use known::is_stuck;
-pub(crate) use lost::{files_of, until_lost};
-pub use resume::{ResumeOptions, retry};
+pub(crate) use lost::{files_of, has_lost_files, until_lost};
+pub use resume::ResumeOptions;
+pub(crate) use resume::retry;
 
 use crate::agent::Outlook;
-use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::event::Events;
 use decide::{Choice, Inspection, Step};
@@ -26,13 +26,13 @@ use known::KnownRun;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::files::{Blob, Blobs};
 use quorate_work_queue::pipelines::{NewRun, PipelineSpec, PipelineView, Run, RunId, RunView};
+use quorate_work_queue::queues::Name;
 use quorate_work_queue::{Error as QueueError, Queue};
 use std::collections::BTreeMap;
 
 /// Acts on the runs of a stored pipeline for one request.
 pub(crate) struct Chooser<'a> {
     pub(crate) queue: &'a Queue,
-    pub(crate) definition: &'a Definition,
     /// The current version.
     pub(crate) stored: &'a PipelineView,
     pub(crate) options: &'a ResumeOptions,
@@ -40,7 +40,7 @@ pub(crate) struct Chooser<'a> {
     pub(crate) events: &'a Events,
 }
 
-/// What the run for a request of edition 2 must have.
+/// What the run for a request must have.
 pub(crate) struct RunCriteria<'a> {
     pub(crate) key: Key<'a>,
     /// The hash of the items and the parameters.
@@ -79,7 +79,7 @@ impl Chooser<'_> {
         self.start(new).await.map(Some)
     }
 
-    /// Returns the run of edition 2 for a request, and cancels the runs that it replaces.
+    /// Returns the run for a request, and cancels the runs that it replaces.
     pub(crate) async fn choose(&self, criteria: &RunCriteria<'_>) -> Result<Run> {
         let fingerprint = criteria.fingerprint;
         let views = self.runs().await?;
@@ -127,16 +127,12 @@ impl Chooser<'_> {
         Ok(chosen.expect("each decision starts or resumes a run"))
     }
 
-    /// Returns the runs of the pipeline, oldest first, or none if this client may not list them.
-    pub(crate) async fn runs(&self) -> Result<Vec<RunView>> {
-        match self.queue.runs(self.stored.name.as_str(), usize::MAX).await {
-            Err(error) if error.code == Code::Forbidden => Ok(Vec::new()),
-            runs => Ok(runs?),
-        }
+    async fn runs(&self) -> Result<Vec<RunView>> {
+        visible_runs(self.queue, &self.stored.name).await
     }
 
     /// Returns the definition in the version of a run.
-    pub(crate) async fn spec_of(&self, run: &RunView) -> Result<PipelineSpec> {
+    async fn spec_of(&self, run: &RunView) -> Result<PipelineSpec> {
         let name = self.stored.name.as_str();
         Ok(self.queue.pipeline(name, Some(run.version)).await?.spec)
     }
@@ -148,9 +144,7 @@ impl Chooser<'_> {
     async fn inspect(&self, view: &RunView, criteria: &RunCriteria<'_>) -> Result<Inspection> {
         let spec = self.spec_of(view).await?;
         let has_lost_files = match criteria.store.zip(criteria.own_store) {
-            Some(stores) => {
-                lost::has_lost_files(self.queue, stores, &self.open(view.id)?, view).await
-            }
+            Some(stores) => has_lost_files(self.queue, stores, &self.open(view.id)?, view).await,
             None => false,
         };
         Ok(Inspection {
@@ -197,8 +191,16 @@ impl Chooser<'_> {
     }
 }
 
+/// Returns the runs of a pipeline, oldest first, or none if this client may not list them.
+pub(crate) async fn visible_runs(queue: &Queue, pipeline: &Name) -> Result<Vec<RunView>> {
+    match queue.runs(pipeline.as_str(), usize::MAX).await {
+        Err(error) if error.code == Code::Forbidden => Ok(Vec::new()),
+        runs => Ok(runs?),
+    }
+}
+
 /// Returns the request for a run that receives its items later. With `again`, a completed run with this key does not count.
-pub(crate) fn open_run(key: &str, fingerprint: u64, again: bool) -> NewRun {
+fn open_run(key: &str, fingerprint: u64, again: bool) -> NewRun {
     let mut new = NewRun::default();
     new.key = Some(key.into());
     new.again = again;
@@ -207,7 +209,7 @@ pub(crate) fn open_run(key: &str, fingerprint: u64, again: bool) -> NewRun {
     new
 }
 
-pub(crate) fn view_of(views: &[RunView], run: RunId) -> &RunView {
+fn view_of(views: &[RunView], run: RunId) -> &RunView {
     let view = views.iter().find(|view| view.id == run);
     view.expect("a decision names only the runs that it has received")
 }

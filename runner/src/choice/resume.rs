@@ -1,9 +1,8 @@
-//! Moves an unfinished run of any edition to corrected commands, and says which of its jobs it keeps.
+//! Moves an unfinished run to corrected commands, and says which of its jobs it keeps.
 
 use super::Chooser;
-use super::key::{is_work_key, resumed_key};
-use crate::definition::Definition;
-use crate::edition1;
+use super::key::{env_of_old_key, is_work_key, resumed_key};
+use crate::definition::{Definition, without_edition};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::runner::{Runner, command_hint};
@@ -41,26 +40,25 @@ impl ResumeOptions {
     }
 }
 
-/// The correction of a stage.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Change {
-    None,
-    /// It has a script, and any of the scripts of the pipeline has changed.
-    Script,
-    /// The values of `--env` have changed, or the old ones are unknown.
-    Variables,
-    Command,
-}
-
 /// Runs the dead jobs of a run again, with the current commands if the options ask for that.
-pub async fn retry(
+pub(crate) async fn retry(
     runner: &Runner,
-    definition: Definition,
+    mut definition: Definition,
     run: &Run,
     options: &ResumeOptions,
     events: &Events,
 ) -> Result<()> {
     let view = run.view().await?;
+    // A run cannot move to another edition.
+    let own = runner
+        .queue
+        .pipeline(view.pipeline.as_str(), Some(view.version))
+        .await;
+    if own.is_ok_and(|own| !own.spec.is_edition_2())
+        && let Some(plain) = definition.spec.as_ref().and_then(without_edition)
+    {
+        definition.spec = Some(plain);
+    }
     if !options.is_requested() {
         run.retry().await?;
         let current = runner.queue.pipeline(definition.name.as_str(), None).await;
@@ -75,15 +73,11 @@ pub async fn retry(
     let definition = definition.with_files(Some(runner), events).await?;
     let stored = definition.store_for_run(runner, events).await?;
     options.check_stage(&stored.spec)?;
-    let is_derived = view.key.as_deref().is_some_and(is_work_key);
-    let key = if is_derived {
-        Some(resumed_key(view.id))
-    } else {
-        edition1::corrected_key(&view, &stored.spec, &definition.dir)
-    };
+    let old_key = view.key.as_deref().unwrap_or_default();
+    let is_derived = is_work_key(old_key) || env_of_old_key(old_key).is_some();
+    let key = is_derived.then(|| resumed_key(view.id));
     let chooser = Chooser {
         queue: &runner.queue,
-        definition: &definition,
         stored: &stored,
         options,
         is_local: runner.is_local(),
@@ -91,7 +85,7 @@ pub async fn retry(
     };
     chooser.resume(&view, key.as_deref()).await?;
     if is_derived {
-        let after = "now continues this run only with --resume, and otherwise replaces it";
+        let after = "now continues this run only with --resume";
         let hint = command_hint(runner.is_local(), "", &["pipeline", "run"], after);
         events.send(Event::notice("the run may have results of old commands").with_hint(hint));
     }
@@ -113,34 +107,27 @@ fn is_outdated(run: &RunView, mut current: PipelineView, definition: &Definition
 
 impl Chooser<'_> {
     /// Moves a run to the stored version, and gives it a new key if there is one.
-    pub(crate) async fn resume(&self, before: &RunView, key: Option<&str>) -> Result<Run> {
+    pub(super) async fn resume(&self, before: &RunView, key: Option<&str>) -> Result<Run> {
         let old = self.spec_of(before).await?;
         let run = self.open(before.id)?;
         run.resume(self.options.from.as_ref().map(Name::as_str), key)
             .await?;
 
-        let dir = &self.definition.dir;
-        let mut changes = Vec::new();
-        for (stage, old_stage) in self.stored.spec.stages.iter().zip(&old.stages) {
-            changes.push(if stage.has_work_of(old_stage) {
-                edition1::change_in_key(stage, before, key, &old, dir)
-            } else {
-                Change::Command
-            });
-        }
+        let pairs = self.stored.spec.stages.iter().zip(&old.stages);
+        let is_changed: Vec<bool> = pairs.map(|(new, old)| !new.has_work_of(old)).collect();
         let after = run.view().await?;
-        self.events.notice(summary(before, &after, &changes));
+        self.events.notice(summary(before, &after, &is_changed));
         Ok(run)
     }
 }
 
 /// Says which jobs a resumed run has kept.
-fn summary(before: &RunView, after: &RunView, changes: &[Change]) -> String {
+fn summary(before: &RunView, after: &RunView, is_changed: &[bool]) -> String {
     let mut text = format!("run {} continues with version {}", after.id, after.version);
-    for ((old, new), change) in before.stages.iter().zip(&after.stages).zip(changes) {
+    for ((old, new), is_changed) in before.stages.iter().zip(&after.stages).zip(is_changed) {
         let mut parts = Vec::new();
         if old.counts.completed > 0 {
-            parts.push(fate_of_completed(old, new, *change));
+            parts.push(fate_of_completed(old, new, *is_changed));
         }
         let dead = old.counts.dead - old.skipped;
         if dead > 0 {
@@ -153,20 +140,14 @@ fn summary(before: &RunView, after: &RunView, changes: &[Change]) -> String {
     text
 }
 
-fn fate_of_completed(old: &StageView, new: &StageView, change: Change) -> String {
+fn fate_of_completed(old: &StageView, new: &StageView, is_changed: bool) -> String {
     let name = &old.name;
     let jobs = count(old.counts.completed, "completed job");
     if new.counts.completed < old.counts.completed {
         return format!("repeats {jobs}");
     }
-    match change {
-        Change::None => format!("keeps {jobs}"),
-        Change::Script => format!("keeps {jobs}, even if its script has changed"),
-        Change::Variables => format!(
-            "keeps {jobs} that may have had other values of --env or another image, which `--from {name}` would repeat"
-        ),
-        Change::Command => {
-            format!("keeps {jobs} from the old command, which `--from {name}` would repeat")
-        }
+    if is_changed {
+        return format!("keeps {jobs} from the old command, which `--from {name}` would repeat");
     }
+    format!("keeps {jobs}")
 }

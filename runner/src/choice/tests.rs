@@ -1,4 +1,4 @@
-//! The table of the decisions of edition 2. A row has the flags of a request, the earlier runs, and the steps.
+//! The table of the decisions. A row has the flags of a request, the earlier runs, and the steps.
 //!
 //! Earlier runs are separated by `;`, and numbered from 1. Each begins with its key: `same` is that of the request, and `old` that
 //! of other work. A run has the input and the version of the request, and waiting jobs, unless its further words say otherwise.
@@ -13,7 +13,7 @@ use quorate_work_queue::queues::Name;
 use quorate_work_queue::workers::Resources;
 
 /// Returns a pipeline with the stages `a` and `b`, of which the second has this command.
-pub(crate) fn spec(command: &str) -> PipelineSpec {
+fn spec(command: &str) -> PipelineSpec {
     let stages = serde_json::json!([{"name": "a", "command": ["x"]}, {"name": "b", "from": ["a"], "command": [command]}]);
     let mut spec =
         PipelineSpec::from_yaml(&serde_json::json!({"stages": stages}).to_string()).unwrap();
@@ -25,11 +25,11 @@ fn id(number: usize) -> RunId {
     format!("r1{number:016x}").parse().unwrap()
 }
 
-pub(crate) fn number(run: RunId) -> usize {
+fn number(run: RunId) -> usize {
     (1..10).find(|number| id(*number) == run).unwrap()
 }
 
-pub(crate) fn options(flags: &str) -> ResumeOptions {
+fn options(flags: &str) -> ResumeOptions {
     ResumeOptions {
         resume: flags.contains("--resume"),
         from: flags.contains("--from").then(|| Name::new("b").unwrap()),
@@ -37,7 +37,7 @@ pub(crate) fn options(flags: &str) -> ResumeOptions {
 }
 
 /// Parses the earlier runs of a row. `keys` has the real key for each name.
-pub(crate) fn runs(earlier: &str, keys: &[(&str, String)]) -> Vec<KnownRun> {
+fn runs(earlier: &str, keys: &[(&str, String)]) -> Vec<KnownRun> {
     let mut runs = Vec::new();
     for (number, text) in (1..).zip(earlier.split_terminator("; ")) {
         let words: Vec<&str> = text.split(' ').collect();

@@ -6,20 +6,57 @@ use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::hashes::HashCache;
 use crate::runner::Runner;
-use quorate_core::error::Hint;
 use quorate_core::files;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::files::Blobs;
-use quorate_work_queue::machine::CacheKey;
 use quorate_work_queue::pipelines::{PipelineSpec, PipelineView, Stage};
 use quorate_work_queue::queues::Name;
 use quorate_work_queue::{Error as QueueError, Queue};
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 /// The limit on the size of a file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A pipeline on the command line: a file, or the name of a stored one.
+/// A file of a pipeline, or the name of a stored one. Each path or string converts into a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PipelineRef {
+    /// A file in TOML or YAML. Without the field `name`, the pipeline has the name of the file.
+    File(PathBuf),
+    /// The name of a pipeline that a cluster stores.
+    Stored(String),
+}
+
+impl PipelineRef {
+    /// Reads the argument `FILE|NAME` of a command line. It is a file if it contains a slash, or has the extension of a pipeline file.
+    pub fn of_argument(argument: &str) -> Self {
+        let extensions = [".toml", ".yaml", ".yml", ".json"];
+        let lowercase = argument.to_ascii_lowercase();
+        let has_extension = extensions.iter().any(|end| lowercase.ends_with(end));
+        if has_extension || argument.contains('/') {
+            Self::File(argument.into())
+        } else {
+            Self::Stored(argument.to_owned())
+        }
+    }
+}
+
+impl<P: Into<PathBuf>> From<P> for PipelineRef {
+    fn from(file: P) -> Self {
+        Self::File(file.into())
+    }
+}
+
+impl fmt::Display for PipelineRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(file) => write!(f, "{}", file.display()),
+            Self::Stored(name) => f.write_str(name),
+        }
+    }
+}
+
+/// A [`PipelineRef`] whose file has been read.
 #[derive(Clone, Debug)]
 pub struct Definition {
     pub name: Name,
@@ -32,39 +69,32 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// Reads a file if the argument contains a slash, or has the extension of a pipeline file. Any other argument is a name.
+    /// Reads the argument `FILE|NAME` of a command line.
     pub fn of(argument: &str) -> Result<Self> {
-        let extensions = [".toml", ".yaml", ".yml", ".json"];
-        let lowercase = argument.to_ascii_lowercase();
-        if argument.contains('/')
-            || extensions
-                .iter()
-                .any(|extension| lowercase.ends_with(extension))
-        {
-            return Self::from_file(Path::new(argument));
+        Self::load(&PipelineRef::of_argument(argument))
+    }
+
+    pub(crate) fn load(pipeline: &PipelineRef) -> Result<Self> {
+        match pipeline {
+            PipelineRef::File(path) => Self::from_file(path),
+            PipelineRef::Stored(name) => Ok(Self {
+                name: Name::new(name).map_err(QueueError::from)?,
+                spec: None,
+                dir: PathBuf::new(),
+                naming_file: None,
+            }),
         }
-        let name = Name::new(argument).map_err(QueueError::from)?;
-        Ok(Self {
-            name,
-            spec: None,
-            dir: PathBuf::new(),
-            naming_file: None,
-        })
     }
 
     pub fn from_file(path: &Path) -> Result<Self> {
         let (name, spec) = read(path)?;
-        Ok(Self::of_file(path, name, spec))
-    }
-
-    pub(crate) fn of_file(path: &Path, name: Name, spec: PipelineSpec) -> Self {
         let has_name_of_file = path.file_stem().is_some_and(|stem| stem == name.as_str());
-        Self {
+        Ok(Self {
             naming_file: has_name_of_file.then(|| path.to_owned()),
             name,
             spec: Some(spec),
             dir: path.parent().unwrap_or(path).to_owned(),
-        }
+        })
     }
 
     fn has_files(&self) -> bool {
@@ -90,7 +120,7 @@ impl Definition {
     }
 
     /// Calls [`Self::apply`] with the blob store of a runner.
-    pub async fn apply_to(&self, runner: &Runner) -> Result<PipelineView> {
+    pub(crate) async fn apply_to(&self, runner: &Runner) -> Result<PipelineView> {
         let mut store = None;
         if self.has_files() {
             store = runner.store.writable().await?;
@@ -134,22 +164,6 @@ impl Definition {
             Err(error) if error.code == Code::NotFound => None,
             stored => Some(stored?),
         };
-        if spec.is_edition_2()
-            || spec
-                .stages
-                .iter()
-                .any(|stage| stage.publish || stage.by.is_some() || stage.image.is_some())
-        {
-            // An older server or sidecar would store the definition without the fields that it does not know.
-            let key = CacheKey {
-                item: "probe".into(),
-                recipe: "probe".into(),
-            };
-            match queue.cache_entry(&self.name, &self.name, key).await {
-                Err(error) if error.code == Code::LevelNotActive => return Err(error),
-                _ => {}
-            }
-        }
         let old = stored.as_ref().map(|stored| &stored.spec);
         declared::upload((queue, store), (&mut spec, self.dir.as_path()), old).await?;
         if let Some(stored) = stored.filter(|stored| stored.spec == spec) {
@@ -157,23 +171,29 @@ impl Definition {
         }
         queue.put_pipeline(name, spec.clone()).await?;
         let stored = queue.pipeline(name, None).await?;
-        // An older version ignores the fields that it does not know.
         if stored.spec != spec {
-            let detail = "the stored pipeline differs from the file, because another client has replaced it, or an older server \
-                or sidecar has dropped a field";
-            let hint = Hint::command("update all of them, and run", ["cluster", "upgrade"], "");
-            return Err(QueueError::new(Code::LevelNotActive, detail).with_hint(hint));
+            let detail = "another client has replaced the pipeline meanwhile; repeat the command";
+            return Err(QueueError::new(Code::ChangeInProgress, detail));
         }
         Ok(stored)
     }
 }
 
-/// Whether the workers of the old version cannot serve the new one. In edition 2, they read parameters and declared files from the
-/// cluster.
-fn needs_restart(old: &PipelineView, new: &PipelineView) -> bool {
-    if !old.spec.is_edition_2() || !new.spec.is_edition_2() {
-        return old.version != new.version;
+/// Returns a checked definition in the form that has no edition, unless it uses a field that needs one.
+pub(crate) fn without_edition(spec: &PipelineSpec) -> Option<PipelineSpec> {
+    let mut plain = spec.clone();
+    plain.edition = None;
+    plain.cache_retention_ms = None;
+    plain.cache_max_bytes = None;
+    for stage in &mut plain.stages {
+        stage.cache = None;
     }
+    plain.check(spec.name.as_ref()?).ok()?;
+    Some(plain)
+}
+
+/// Whether the workers of the old version may be unable to serve the new one. They read parameters and declared files from the cluster.
+fn needs_restart(old: &PipelineView, new: &PipelineView) -> bool {
     let has_same_worker = |(old, new): (&Stage, &Stage)| {
         old.name == new.name
             && old.kind == new.kind
@@ -185,7 +205,9 @@ fn needs_restart(old: &PipelineView, new: &PipelineView) -> bool {
             && old.keep_times == new.keep_times
     };
     let mut pairs = old.spec.stages.iter().zip(&new.spec.stages);
-    old.spec.stages.len() != new.spec.stages.len() || !pairs.all(has_same_worker)
+    old.spec.edition != new.spec.edition
+        || old.spec.stages.len() != new.spec.stages.len()
+        || !pairs.all(has_same_worker)
 }
 
 /// Reads and checks a file. Without the field `name`, the pipeline has the name of the file.

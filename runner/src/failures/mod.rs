@@ -7,6 +7,7 @@ mod dead;
 mod search;
 mod tally;
 
+pub use crate::choice::is_stuck;
 pub(crate) use dead::dead_jobs;
 pub use dead::{check_no_dead_jobs, skip_dead_jobs};
 

@@ -1,4 +1,4 @@
-//! The input of a run in edition 2, in which a file counts with its content.
+//! The input of a run, in which a file counts with its content.
 
 use crate::error::{Error, Result};
 use crate::event::Events;
@@ -7,7 +7,7 @@ use crate::input_time;
 use crate::inputs::Item as Input;
 use crate::inputs::paths::{Here, common_dir, item_of};
 use crate::inputs::{Inputs, Items};
-use quorate_work_queue::pipelines::Item;
+use quorate_work_queue::pipelines::{Item, PipelineSpec};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -30,6 +30,7 @@ impl Content {
     pub(crate) fn new(
         inputs: Inputs,
         items: &Items,
+        spec: &PipelineSpec,
         state: &Path,
         to: Option<&Path>,
     ) -> Result<Self> {
@@ -76,23 +77,28 @@ impl Content {
             excluded: left_out,
         };
         for (index, (mut input, root)) in (0_u32..).zip(inputs) {
-            let Some(mut file) = input.file.take() else {
-                input.index = index;
-                content.items.extend(items.make(&[input])?);
+            input.index = index;
+            let Some(file) = input.file.take() else {
+                content.items.push(items.make(&input)?);
                 continue;
             };
             let shown = here.spell(&file.path, root.is_relative());
-            let path = std::mem::replace(&mut file.path, shown);
-            content.files.insert(index as usize, (path, file.size));
+            content
+                .files
+                .insert(index as usize, (file.path.clone(), file.size));
+            let input = Input::of_file(index, file);
             content
                 .items
-                .push(item_of(items, index, file, &shown_root)?);
+                .push(item_of(items, spec, input, (&shown, &shown_root))?);
+        }
+        if spec.keeps_times() {
+            content.add_times()?;
         }
         Ok(content)
     }
 
     /// Labels each item with the modification time of its file.
-    pub(crate) fn add_times(&mut self) -> Result<()> {
+    fn add_times(&mut self) -> Result<()> {
         for (index, (path, _)) in &self.files {
             let modified = path.metadata().and_then(|metadata| metadata.modified());
             let modified = modified.map_err(|_| changed(path))?;

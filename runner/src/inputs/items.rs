@@ -31,25 +31,18 @@ impl Items {
         })
     }
 
-    pub(crate) fn make(&self, inputs: &[Input]) -> Result<Vec<Item>> {
-        let jobs = self.jobs.make(inputs, None).map_err(Error::usage)?;
-        let items = jobs.into_iter().zip(inputs).map(|(job, input)| {
-            let mut item = Item::default();
-            (item.payload, item.payload_is_json) = (job.payload, job.payload_is_json);
-            item.inputs = job.inputs;
-            for (key, value) in &self.labels {
-                let value = value
-                    .fill(input)
-                    .map_err(|error| Error::usage(format!("{}: {error}", input.origin())))?;
-                item.labels.push((key.clone(), value.into()));
-            }
-            Ok(item)
-        });
-        items.collect()
-    }
-
-    pub(crate) fn make_one(&self, input: &Input) -> Result<Item> {
-        let mut made = self.make(std::slice::from_ref(input))?;
-        Ok(made.pop().unwrap_or_default())
+    pub(crate) fn make(&self, input: &Input) -> Result<Item> {
+        let jobs = self.jobs.make(std::slice::from_ref(input), None);
+        let job = jobs.map_err(Error::usage)?.pop().unwrap_or_default();
+        let mut item = Item::default();
+        item.payload = job.payload;
+        item.payload_is_json = job.payload_is_json;
+        for (key, value) in &self.labels {
+            let value = value
+                .fill(input)
+                .map_err(|error| Error::usage(format!("{}: {error}", input.origin())))?;
+            item.labels.push((key.clone(), value.into()));
+        }
+        Ok(item)
     }
 }

@@ -32,7 +32,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The inputs of a run.
-pub struct Inputs {
+#[derive(Clone)]
+pub(crate) struct Inputs {
     /// Each input with the root of its argument. The excluded files are still here, because they count for the root of the run.
     pub(crate) all: Vec<(Item, PathBuf)>,
     /// The indexes of the files that the run leaves out.
@@ -40,7 +41,7 @@ pub struct Inputs {
 }
 
 /// Reads all inputs of a run, in the order of the arguments. Each file occurs once. `exclude` has the patterns of `--exclude`.
-pub fn read(
+pub(crate) fn read(
     arguments: &[String],
     exclude: &[String],
     stdin: Option<Source>,

@@ -1,13 +1,12 @@
-//! The paths by which items name their input files in edition 2.
+//! The paths by which items name their input files.
 //!
 //! The path of a file is a part of its key in the cache. So it depends neither on the other inputs, nor on the place of the project.
 
 use crate::error::{Error, Result};
 use crate::inputs::Item as Input;
 use crate::inputs::Items;
-use crate::inputs::source::File;
 use quorate_work_queue::limits;
-use quorate_work_queue::pipelines::Item;
+use quorate_work_queue::pipelines::{Item, PipelineSpec};
 use std::path::{Path, PathBuf};
 
 /// The current directory.
@@ -44,15 +43,25 @@ impl Here {
     }
 }
 
-/// Returns the item of a file, with the labels of its origin. Its path and `root` are spelled as the item shows them.
-pub(crate) fn item_of(items: &Items, index: u32, file: File, root: &Path) -> Result<Item> {
-    let input = Input::of_file(index, file);
-    let mut item = items.make_one(&input)?;
+/// Returns the item of a file with an absolute path. The labels of its origin have `shown` for that path, and `root`.
+pub(crate) fn item_of(
+    items: &Items,
+    spec: &PipelineSpec,
+    mut input: Input,
+    (shown, root): (&Path, &Path),
+) -> Result<Item> {
+    let label = shown.to_string_lossy();
+    // Without an edition there is no cache, and the workers may open the path in the payload.
+    if let Some(file) = input.file.as_mut().filter(|_| spec.is_edition_2()) {
+        shown.clone_into(&mut file.path);
+        input.text = label.to_string();
+    }
+    let mut item = items.make(&input)?;
     let root = root.to_string_lossy();
-    for (key, value) in [(Item::INPUT, &*input.text), (Item::INPUT_ROOT, &*root)] {
+    for (key, value) in [(Item::INPUT, &*label), (Item::INPUT_ROOT, &*root)] {
         if item.label(key).is_some() {
             return Err(Error::usage(format!(
-                "--label {key}: edition 2 sets this label itself; use another name"
+                "--label {key}: the runner sets this label itself; use another name"
             )));
         }
         item.labels.push((key.into(), value.into()));
@@ -63,10 +72,13 @@ pub(crate) fn item_of(items: &Items, index: u32, file: File, root: &Path) -> Res
             "--label: an item has at most {count_max} labels, of which two name its file; pass fewer"
         )));
     }
-    if let Some((key, _)) = item.labels.iter().find(|(_, it)| it.len() > bytes_max) {
+    if let Some((key, _)) = item
+        .labels
+        .iter()
+        .find(|(_, value)| value.len() > bytes_max)
+    {
         return Err(Error::usage(format!(
-            "{}: its label {key} would have more than {bytes_max} bytes; shorten the path or the label",
-            input.text
+            "{label}: its label {key} would have more than {bytes_max} bytes; shorten the path or the label"
         )));
     }
     Ok(item)

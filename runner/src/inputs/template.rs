@@ -49,7 +49,7 @@ enum Field {
     Index,
     /// `{item}`: the line, the argument or the path.
     Item,
-    /// `{path}`: the path of the file, which can be relative in a pipeline of edition 2.
+    /// `{path}`: the path of the file, which can be relative in a pipeline.
     Path,
     /// `{name}`: the file name.
     Name,

@@ -2,7 +2,7 @@
 //!
 //! `log/` belongs to one replica, which runs in this process and listens on no port. The lock of that log admits one process at a
 //! time, and others read the state through the `socket` of a run. `blobs/` is the blob store, and the commands of the worker run in
-//! `work/`. The store has no copies of the inputs of edition 2, and not all of its results, because other files stand in for them.
+//! `work/`. The store has no copies of the inputs of a run, and not all of its results, because other files stand in for them.
 
 mod cleanup;
 #[cfg(feature = "local")]

@@ -1,15 +1,13 @@
-//! Opens a local state, and repairs what a killed process or an older version has left.
+//! Opens a local state, and repairs what a killed process has left.
 
 use super::{DIR, LocalHost, file_url, leftovers};
 use crate::error::{Error, Result};
 use crate::hashes::LocalFiles;
 use quorate_core::error::Reason;
 use quorate_core::log::LogError;
-use quorate_core::machine::StateMachine as _;
 use quorate_work_queue::cluster::StartError;
-use quorate_work_queue::errors::Code;
 use quorate_work_queue::files::Blobs;
-use quorate_work_queue::machine::{Command, QueueStateMachine, Settle, Settlement};
+use quorate_work_queue::machine::{Command, Settle, Settlement};
 use quorate_work_queue::service::RequestContext;
 use quorate_work_queue::workers::Resources;
 use quorate_work_queue::{Error as QueueError, NodeConfig, Queue};
@@ -17,10 +15,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The time in which the replica must activate the newest machine level, which takes one log entry.
-const UPGRADE_MAX: Duration = Duration::from_secs(60);
 /// The size of the files of the log. Each start reads them, and a snapshot frees only whole ones.
 const SEGMENT_BYTES: u64 = 4 << 20;
 /// The content of the `.gitignore` of a state.
@@ -53,7 +48,6 @@ impl LocalHost {
         // The later steps need room on the disk.
         leftovers::remove(&dir.join("work"), &dir.join("blobs"));
         forget_killed_worker(&queue).await?;
-        await_upgrade(&queue, named).await?;
         Self::with_queue(dir, queue)
     }
 
@@ -111,24 +105,6 @@ fn start_error(dir: &Path, error: StartError) -> Error {
         }
         error => Error::config(error),
     }
-}
-
-/// Waits until the newest machine level is active, because the state rejects the newer requests before that.
-async fn await_upgrade(queue: &Queue, dir: &Path) -> Result<(), QueueError> {
-    let upgraded = async {
-        while queue.service().known_level() < QueueStateMachine::LEVEL {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(UPGRADE_MAX, upgraded)
-        .await
-        .map_err(|_| {
-            let detail = format!(
-                "{} was not upgraded in time; check that its disk has room, and repeat the command",
-                dir.display()
-            );
-            QueueError::new(Code::StorageFull, detail)
-        })
 }
 
 /// Returns the jobs of a killed process to their queues, without counting an attempt. Their leases need not expire first: the lock

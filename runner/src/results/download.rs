@@ -1,4 +1,4 @@
-//! Copies results and their files to a directory, for `quorate jobs outputs` and `quorate pipeline results`.
+//! Copies results and their files to a directory, for `quorate jobs outputs` and for the directory of a run.
 
 pub(crate) use super::staging::{Staging, place};
 
@@ -21,7 +21,9 @@ pub(crate) const DOWNLOADS_MAX: usize = 8;
 /// The content of a file that is to be written.
 #[derive(Clone, Copy)]
 pub enum Content<'a> {
+    /// The payload of an item, or the result of a job.
     Result(&'a [u8]),
+    /// A file in the blob store.
     File(&'a Blob),
 }
 
@@ -179,7 +181,7 @@ pub(crate) fn payload_name(item: &Item) -> &'static str {
     }
 }
 
-/// Returns the name and the content of the file for a payload, for `--keep-paths`. Many payloads share a directory, so each is named
+/// Returns the name and the content of the file for a payload. Many payloads share a directory, so each is named
 /// after the first file or directory of its item, or else after its input.
 pub(crate) fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
     let file = output_paths(files.get(..1).unwrap_or_default(), None).pop();

@@ -1,15 +1,13 @@
-//! Writes the results of a run to a directory. `directory` has the rules of edition 2, and `edition1::copy` those of
-//! edition 1.
+//! Writes the results of a run to a directory.
 
 mod directory;
 pub mod download;
 mod staging;
-pub(crate) mod warnings;
+mod warnings;
 
 use crate::agent::{Outlook, ResultItem};
 use crate::definition::Definition;
-use crate::edition1;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::event::Events;
 use crate::hashes::{KnownFile, LocalFiles};
 use crate::runner::Runner;
@@ -27,25 +25,29 @@ use std::sync::Arc;
 /// The directory for the results of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Destination {
+    /// It is created if it does not exist.
     pub dir: PathBuf,
-    /// Whether edition 1 puts each result into the directory of its input, and omits its index. Edition 2 always does.
-    pub keeps_paths: bool,
+    /// Whether old results are removed.
     pub prune: Prune,
 }
 
-/// Whether edition 2 removes all old results: those of deleted inputs, of other parameters and of former stages.
+/// Whether all old results are removed: those of deleted inputs, of other parameters and of former stages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Prune {
+    /// They stay.
     #[default]
     No,
-    /// Unless a disk with inputs seems to be missing.
+    /// They are removed, unless a disk with inputs seems to be missing.
     Checked,
+    /// They are removed in any case.
     Forced,
 }
 
 /// The files that a run would remove from its directory.
 #[derive(Debug, Default, Serialize)]
+#[non_exhaustive]
 pub struct Removals {
+    /// These are removed in any case.
     pub removed: Vec<PathBuf>,
     /// These stay only if a job that has yet to run writes the same path.
     pub replaced_or_removed: Vec<PathBuf>,
@@ -53,7 +55,7 @@ pub struct Removals {
     pub blocked: BTreeSet<String>,
 }
 
-/// The input files of a run in edition 2. The results alone do not reveal them, because a stage can drop items.
+/// The input files of a run. The results alone do not reveal them, because a stage can drop items.
 pub(crate) struct InputFiles {
     /// The directory to which the paths of the results are relative.
     pub(crate) root: Option<PathBuf>,
@@ -65,6 +67,7 @@ pub(crate) struct InputFiles {
 
 /// A file that the directory has for a result.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct WrittenFile {
     /// It begins with the directory.
     pub path: PathBuf,
@@ -94,24 +97,24 @@ pub(crate) struct RunResults {
     completeness: Completeness,
     /// The stages other than filters and splitters in which a job has passed nothing on.
     silent_stages: BTreeSet<Name>,
-    pub(crate) items: Vec<ResultItem>,
+    items: Vec<ResultItem>,
     /// The files of each item.
-    pub(crate) files: Vec<Vec<Blob>>,
-    pub(crate) store: Option<Blobs>,
+    files: Vec<Vec<Blob>>,
+    store: Option<Blobs>,
 }
 
 /// Brings the results of one command to its directory.
 pub(crate) struct Delivery {
     destination: Destination,
     definition: Definition,
-    /// Unknown in edition 1, and to a command that has not started the run.
+    /// Unknown to a command that has not started the run.
     inputs: Option<InputFiles>,
     history: History,
 }
 
 impl Destination {
     /// Writes the results that a run has, whichever run has written to the directory last.
-    pub async fn deliver(
+    pub(crate) async fn deliver(
         &self,
         runner: &Runner,
         definition: &Definition,
@@ -126,35 +129,23 @@ impl Destination {
         };
         delivery.deliver(runner, run, events).await
     }
-
-    fn check_edition(&self, is_edition_2: bool) -> Result<()> {
-        if self.prune != Prune::No && !is_edition_2 {
-            return Err(Error::usage(
-                "--prune needs the record of the written files; set edition = 2 in the pipeline, or omit --prune",
-            ));
-        }
-        Ok(())
-    }
 }
 
 impl Delivery {
-    /// Fails if the directory cannot take the results of a run. It leaves nothing behind. Only edition 2 passes `inputs`.
+    /// Fails if the directory cannot take the results of a run. It leaves nothing behind.
     pub(crate) fn prepare(
         destination: &Destination,
         definition: &Definition,
-        inputs: Option<InputFiles>,
+        inputs: InputFiles,
     ) -> Result<Self> {
-        destination.check_edition(inputs.is_some())?;
         download::check_dir(&destination.dir)?;
         let mut delivery = Self {
             destination: destination.clone(),
             definition: definition.clone(),
-            inputs,
+            inputs: Some(inputs),
             history: History::default(),
         };
-        if delivery.inputs.is_some() {
-            delivery.history = delivery.directory(&Events::ignored()).check()?;
-        }
+        delivery.history = delivery.directory(&Events::ignored()).check()?;
         Ok(delivery)
     }
 
@@ -166,12 +157,7 @@ impl Delivery {
         events: &Events,
     ) -> Result<Vec<WrittenFile>> {
         let mut results = read_results(runner, run).await?;
-        self.destination
-            .check_edition(results.spec.is_edition_2())?;
         warnings::of_results(&results.items, &results.files, events);
-        if !results.spec.is_edition_2() {
-            return edition1::copy::copy(&self.destination, &results, events).await;
-        }
         // The store may lack a result that the directory has under another path.
         let stand_ins = self.stand_ins(runner)?;
         results.store = results
@@ -180,7 +166,7 @@ impl Delivery {
         self.directory(events).update(&results).await
     }
 
-    /// Writes the files that a run of edition 2 has so far, without a report.
+    /// Writes the files that a run has so far, without a report.
     pub(crate) async fn deliver_early(&self, runner: &Runner, run: &Run) -> Result<()> {
         let results = read_results(runner, run).await?;
         let events = Events::ignored();
@@ -189,7 +175,7 @@ impl Delivery {
         directory.write_early(&results).await
     }
 
-    /// Returns what a run of edition 2 with this outlook would remove.
+    /// Returns what a run with this outlook would remove.
     pub(crate) async fn removals(
         &self,
         outlook: &Outlook,

@@ -5,14 +5,15 @@ use crate::event::Events;
 use quorate_core::text::count;
 use quorate_work_queue::files::Blob;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// The limit on the unknown entries that the search for other results reads. The directory can be a whole disk.
+/// The limit on the entries that the search for other results reads. The directory can be a whole disk.
 const SEARCHED_MAX: usize = 10_000;
 
 /// Warns of empty results, and of files that lose their directories. `files` are those of each item.
-pub(crate) fn of_results(items: &[ResultItem], files: &[Vec<Blob>], events: &Events) {
-    let (mut empty, mut flattened) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
+pub(super) fn of_results(items: &[ResultItem], files: &[Vec<Blob>], events: &Events) {
+    let mut empty = BTreeMap::<_, u64>::new();
+    let mut flattened = BTreeSet::new();
     for (result, files) in items.iter().zip(files) {
         if files.is_empty() && result.item.payload.is_empty() {
             *empty.entry(&result.stage).or_default() += 1;
@@ -29,46 +30,29 @@ pub(crate) fn of_results(items: &[ResultItem], files: &[Vec<Blob>], events: &Eve
     }
     for stage in flattened {
         events.warn(format!(
-            "the directories in the results of stage {stage} are flattened; set edition = 2 in the pipeline to keep them, with workers of this version"
+            "the directories in the results of stage {stage} are flattened, because the stored pipeline has no edition; store it from a file, or set its edition to 2"
         ));
     }
 }
 
-/// Warns of files that look like results, but are not among the `own` paths below `dir`. Edition 1 keeps no record, so these are
-/// the files with an index, and with `--keep-paths` also those with the extension of a result.
-pub(crate) fn of_other_runs(dir: &Path, own: &BTreeSet<&Path>, keeps_paths: bool, events: &Events) {
-    let extensions = BTreeSet::from_iter(own.iter().map(|path| path.extension()));
-    let (mut dirs, mut others, mut left) = (vec![PathBuf::new()], BTreeSet::new(), SEARCHED_MAX);
-    while let Some(parent) = dirs.pop().filter(|_| left > 0) {
-        for entry in dir
-            .join(&parent)
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .map_while(Result::ok)
-        {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let path = parent.join(&name);
-            if left == 0 || name.starts_with('.') || own.contains(path.as_path()) {
-                continue;
-            }
-            left -= 1;
-            let has_index = name
-                .split_once('-')
-                .is_some_and(|(it, _)| it.len() == 6 && it.parse::<u32>().is_ok());
-            if entry.file_type().is_ok_and(|it| it.is_dir()) {
-                dirs.extend(keeps_paths.then_some(path));
-            } else if has_index || (keeps_paths && extensions.contains(&path.extension())) {
-                others.insert(path);
-            }
-        }
-    }
+/// Warns of the files in a directory without a record that are named like results, as `INDEX-NAME`, but are not among the `own` ones.
+/// Edition 1 has written such files, and nothing replaces or removes them.
+pub(super) fn of_unrecorded(dir: &Path, own: &BTreeSet<&str>, events: &Events) {
+    let has_index = |name: &str| {
+        let index = name.split_once('-').map_or("", |(index, _)| index);
+        index.len() == 6 && index.parse::<u32>().is_ok()
+    };
+    let entries = dir.read_dir().into_iter().flatten().map_while(Result::ok);
+    let names = entries.take(SEARCHED_MAX).map(|entry| entry.file_name());
+    let others: BTreeSet<String> = names
+        .filter_map(|name| name.into_string().ok())
+        .filter(|name| has_index(name) && !own.contains(name.as_str()))
+        .collect();
     if let Some(first) = others.first() {
         events.warn(format!(
-            "{} has {} that may be from another run, such as {}; choose an empty directory, or set edition = 2 in the pipeline",
+            "{} has {} that may be from another run, such as {first}; no run replaces or removes them",
             dir.display(),
-            count(others.len() as u64, "file"),
-            first.display()
+            count(others.len() as u64, "file")
         ));
     }
 }

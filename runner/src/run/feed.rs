@@ -17,9 +17,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The number of uploads after which items are sent. The first stage starts on them while later files are still uploaded.
-pub(crate) const FILES_AT_ONCE: usize = 8;
+const FILES_AT_ONCE: usize = 8;
 /// The number of items that are sent together if they need no upload.
-pub(crate) const ITEMS_AT_ONCE: usize = 1_000;
+const ITEMS_AT_ONCE: usize = 1_000;
 
 /// The time between two looks at a run that is fed in portions.
 const PACE_CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -46,7 +46,7 @@ pub(crate) struct Feeder<'a> {
 }
 
 impl Feeder<'_> {
-    /// Adds the hashed input of edition 2. It uploads only the files for which `needs_copy` is true.
+    /// Adds the hashed input. It uploads only the files for which `needs_copy` is true.
     pub(crate) async fn content(
         &self,
         mut content: Content,
@@ -54,7 +54,7 @@ impl Feeder<'_> {
         needs_copy: impl Fn(&Blob) -> bool,
     ) -> Result<()> {
         let total = content.items.len();
-        for range in self.missing(total, ITEMS_AT_ONCE) {
+        for range in self.missing(total) {
             let unstored = self
                 .find_copies(&mut content, range.clone(), hashes, &needs_copy)
                 .await;
@@ -82,7 +82,7 @@ impl Feeder<'_> {
         is_read: impl Fn(&Blob) -> bool,
     ) -> Result<()> {
         let total = content.items.len();
-        for range in self.missing(total, ITEMS_AT_ONCE) {
+        for range in self.missing(total) {
             self.name_unstored(&mut content, range.clone()).await?;
             let mut first = range.start;
             let mut bytes = 0;
@@ -131,14 +131,14 @@ impl Feeder<'_> {
     }
 
     /// Divides the indexes that the run lacks. An open run gets at least one range, whose request closes it.
-    pub(crate) fn missing(&self, total: usize, at_once: usize) -> Vec<Range<usize>> {
+    fn missing(&self, total: usize) -> Vec<Range<usize>> {
         if !self.view.open {
             return Vec::new();
         }
         let first = total.min(self.view.items as usize);
-        let starts = (first..total.max(first + 1)).step_by(at_once);
+        let starts = (first..total.max(first + 1)).step_by(ITEMS_AT_ONCE);
         starts
-            .map(|start| start..total.min(start + at_once))
+            .map(|start| start..total.min(start + ITEMS_AT_ONCE))
             .collect()
     }
 
@@ -221,7 +221,7 @@ impl Feeder<'_> {
     }
 
     /// Adds some of `total` items, and waits while the first queue or a disk is full.
-    pub(crate) async fn send(&self, first: usize, items: &[Item], total: usize) -> Result<()> {
+    async fn send(&self, first: usize, items: &[Item], total: usize) -> Result<()> {
         let close = first + items.len() == total;
         let first = u32::try_from(first).map_err(Error::usage)?;
         let mut backoff = Backoff::default();
@@ -241,7 +241,7 @@ impl Feeder<'_> {
     }
 
     /// Adds to an error that the run is not lost.
-    pub(crate) fn incomplete(&self, error: Error) -> Error {
+    fn incomplete(&self, error: Error) -> Error {
         let next = "waits for the rest of its input; run the same command again to continue";
         error.with_hint(Hint::new(format!("run {} {next}", self.view.id)))
     }

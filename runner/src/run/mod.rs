@@ -1,29 +1,30 @@
-//! One request for a run, from its arguments to its results. The command line and [`RunBuilder`](crate::RunBuilder) share it.
+//! One request for a run, from the options of a [`RunBuilder`](crate::RunBuilder) to its results.
 //!
 //! [`RunRequest::validate`] finds the mistakes that need no queue, and changes nothing. [`ValidatedRun::start`] hashes the inputs,
 //! makes a `plan`, and chooses the run. [`StartedRun::follow`] adds the inputs, runs the local workers, and delivers the results.
 
-pub(crate) mod feed;
+mod feed;
+mod old_run;
 mod plan;
 mod spill;
-pub mod stale;
+mod stale;
 mod started;
 mod workers;
 
+pub use stale::warn_of_commands;
 pub use started::{Ending, StartedRun};
-pub use workers::{LocalWorkers, WorkerOptions};
+pub(crate) use workers::{LocalWorkers, WorkerOptions};
 
 use crate::agent::{KnownRecipes, StageForecast};
 use crate::choice::key::{Env, script_stamps, work_key};
 use crate::choice::{Chooser, Key, ResumeOptions, RunCriteria};
 use crate::definition::Definition;
-use crate::edition1;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::event::Events;
 use crate::hashes::{HashCache, LocalFiles};
 use crate::inputs::content::Content;
 use crate::inputs::upload::require_store;
-use crate::inputs::{Inputs, Item as Input, Items};
+use crate::inputs::{Inputs, Items};
 use crate::local;
 use crate::results::{Delivery, Destination, InputFiles, Removals};
 use crate::runner::Runner;
@@ -32,7 +33,8 @@ use quorate_core::error::Hint;
 use quorate_work_queue::Queue;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::files::Blobs;
-use quorate_work_queue::pipelines::{PipelineSpec, Run};
+use quorate_work_queue::pipelines::{PipelineSpec, Run, RunView};
+use quorate_work_queue::queues::Name;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
@@ -41,20 +43,21 @@ use std::path::Path;
 const SAMPLE_ITEMS: usize = 100;
 
 /// What a user asks for.
-pub struct RunRequest {
-    pub definition: Definition,
-    pub items: Items,
+pub(crate) struct RunRequest {
+    pub(crate) definition: Definition,
+    pub(crate) inputs: Inputs,
+    pub(crate) items: Items,
     /// The key of the run, instead of the derived one.
-    pub key: Option<String>,
+    pub(crate) key: Option<String>,
     /// The parameters that the run overrides.
-    pub params: BTreeMap<String, String>,
-    pub resume: ResumeOptions,
-    pub destination: Option<Destination>,
+    pub(crate) params: BTreeMap<String, String>,
+    pub(crate) resume: ResumeOptions,
+    pub(crate) destination: Option<Destination>,
     /// The workers of a local run. On a cluster, there are none.
-    pub workers: Option<LocalWorkers>,
+    pub(crate) workers: Option<LocalWorkers>,
     /// Whether the request is only for a [forecast](ValidatedRun::forecast), which stores nothing.
-    pub is_dry: bool,
-    pub events: Events,
+    pub(crate) is_dry: bool,
+    pub(crate) events: Events,
 }
 
 /// A request whose arguments are checked.
@@ -62,7 +65,8 @@ pub struct ValidatedRun {
     request: RunRequest,
     /// The definition in the file, or the stored one if there is no file.
     spec: PipelineSpec,
-    input: RunInput,
+    /// The items, whose files are not hashed yet.
+    content: Content,
     /// The digests of the images of local workers.
     images: BTreeMap<String, String>,
     hashes: HashCache,
@@ -70,26 +74,24 @@ pub struct ValidatedRun {
 }
 
 /// What a dry run predicts.
+#[derive(Debug)]
+#[non_exhaustive]
 pub struct DryRun {
+    /// The name of the pipeline.
+    pub pipeline: Name,
+    /// The definition that the run would have.
+    pub spec: PipelineSpec,
     /// The number of items in the input.
     pub items: usize,
+    /// The stages that have jobs.
     pub stages: Vec<StageForecast>,
+    /// What the run would remove from the directory of its results.
     pub removals: Removals,
-}
-
-/// The items of a run.
-#[derive(Clone)]
-enum RunInput {
-    Edition1 {
-        inputs: Vec<Input>,
-        fingerprint: u64,
-    },
-    Edition2(Content),
 }
 
 impl RunRequest {
     /// Checks the request against the definition `spec`.
-    pub async fn validate(self, spec: PipelineSpec, inputs: Inputs) -> Result<ValidatedRun> {
+    pub(crate) async fn validate(self, spec: PipelineSpec) -> Result<ValidatedRun> {
         self.resume.check_stage(&spec)?;
         spec.check_run(&self.params, None)?;
         stale::warn_of_commands(&spec, &self.definition.dir, self.env(), &self.events);
@@ -99,49 +101,39 @@ impl RunRequest {
             None => BTreeMap::new(),
         };
 
-        let local_dir = self.workers.as_ref().map(LocalWorkers::state_dir);
-        let input = if spec.is_edition_2() {
-            let state = local_dir.unwrap_or(Path::new(local::DIR));
-            let results = self.destination.as_ref().map(|to| to.dir.as_path());
-            let mut content = Content::new(inputs, &self.items, state, results)?;
-            if spec.keeps_times() {
-                content.add_times()?;
-            }
-            RunInput::Edition2(content)
-        } else if !inputs.excluded.is_empty() {
-            // Its root follows from the files that are left, so the results of the others could move.
-            return Err(Error::usage(
-                "--exclude needs edition 2; write edition = 2 at the top of the file",
-            ));
-        } else if self.is_dry {
-            return Err(Error::usage(
-                "--dry-run needs the cache of edition 2; write edition = 2 at the top of the file",
-            ));
-        } else {
-            let inputs: Vec<Input> = inputs.all.into_iter().map(|(input, _)| input).collect();
-            // This fills in the templates, whose mistakes must be found before the definition is stored.
-            let fingerprint = edition1::fingerprint(&inputs, &self.items)?;
-            RunInput::Edition1 {
-                inputs,
-                fingerprint,
-            }
-        };
-        let prepare = |destination| Delivery::prepare(destination, &self.definition, input.files());
-        let delivery = self.destination.as_ref().map(prepare).transpose()?;
-
-        let hashes = match input {
-            RunInput::Edition1 { .. } => HashCache::default(),
-            RunInput::Edition2(_) if self.is_dry => HashCache::load(local_dir).read_only(),
-            RunInput::Edition2(_) => HashCache::load(local_dir),
-        };
+        let content = self.content(&spec)?;
+        let mut delivery = None;
+        if let Some(destination) = &self.destination {
+            let files = InputFiles {
+                root: content.root.clone(),
+                paths: content.paths(),
+                excluded: content.excluded.clone(),
+            };
+            delivery = Some(Delivery::prepare(destination, &self.definition, files)?);
+        }
+        let mut hashes = HashCache::load(self.state_dir());
+        if self.is_dry {
+            hashes = hashes.read_only();
+        }
         Ok(ValidatedRun {
             request: self,
             spec,
-            input,
+            content,
             images,
             hashes,
             delivery,
         })
+    }
+
+    /// Makes the items for a definition.
+    fn content(&self, spec: &PipelineSpec) -> Result<Content> {
+        let state = self.state_dir().unwrap_or(Path::new(local::DIR));
+        let results = self.destination.as_ref().map(|to| to.dir.as_path());
+        Content::new(self.inputs.clone(), &self.items, spec, state, results)
+    }
+
+    fn state_dir(&self) -> Option<&Path> {
+        self.workers.as_ref().map(LocalWorkers::state_dir)
     }
 
     /// Returns the variables of the local workers.
@@ -159,12 +151,24 @@ impl RunRequest {
 
 impl ValidatedRun {
     /// Returns the definition with the present hashes of its declared files.
-    pub async fn hashed_definition(&self) -> Result<Definition> {
+    pub async fn hashed_spec(&self) -> Result<PipelineSpec> {
+        let of_file = self.hashed_definition().await?.spec;
+        Ok(of_file.unwrap_or_else(|| self.spec.clone()))
+    }
+
+    async fn hashed_definition(&self) -> Result<Definition> {
         let mut definition = self.request.definition.clone();
         definition
             .hash_files(&self.hashes, &self.request.events)
             .await?;
         Ok(definition)
+    }
+
+    /// Starts the run on a cluster and adds its input, without waiting for its jobs.
+    pub async fn submit(&self, runner: &Runner) -> Result<RunView> {
+        let started = self.start(runner).await?;
+        started.feed().await?;
+        Ok(started.run.view().await?)
     }
 
     /// Stores the definition, and chooses the run. A new one has no items yet.
@@ -180,41 +184,34 @@ impl ValidatedRun {
         let request = &self.request;
         let store = self.open_store(runner).await?;
         let definition = self.hashed_definition().await?;
-        let mut input = self.input.clone();
-        if let RunInput::Edition2(content) = &mut input {
-            content.hash(&self.hashes, &request.events).await?;
-            runner.local_files().add_inputs(&self.hashes);
-        }
-
         let known = runner.queue.pipeline(definition.name.as_str(), None).await;
         let is_new = known.is_err_and(|error| error.code == Code::NotFound);
+        if !is_new
+            && let Some(started) = Box::pin(self.continue_old_run(runner, store.as_ref())).await?
+        {
+            return Ok(started);
+        }
+
+        let content = self.hashed(self.content.clone(), Some(runner)).await?;
         let stored = definition.store_for_run(runner, &request.events).await?;
+        let env = self.keyed_env();
+        let stamps = script_stamps(&stored.spec, &definition.dir, &env);
+        let queue = with_store(runner, store.clone());
+        let cache = (!is_new).then_some(&queue);
+        let plan = Box::pin(self.plan(runner, cache, &stored.spec, &content, trust)).await;
+
+        let local_env = runner.is_local().then_some(env.as_slice());
+        let fingerprint = content.fingerprint(&request.params);
+        let derived = work_key(&stored.spec, fingerprint, &stamps, local_env);
         let chooser = Chooser {
             queue: &runner.queue,
-            definition: &definition,
             stored: &stored,
             options: &request.resume,
             is_local: runner.is_local(),
             events: &request.events,
         };
-        let env = self.keyed_env();
-        let mut stamps = Vec::new();
-        let mut plan = None;
-        let run = match &input {
-            RunInput::Edition1 { fingerprint, .. } => {
-                edition1::choose(&chooser, request.key.as_deref(), *fingerprint, &env).await?
-            }
-            RunInput::Edition2(content) => {
-                stamps = script_stamps(&stored.spec, &definition.dir, &env);
-                let queue = with_store(runner, store.clone());
-                let cache = (!is_new).then_some(&queue);
-                plan = Box::pin(self.plan(runner, cache, &stored.spec, content, trust)).await;
-                let local_env = runner.is_local().then_some(env.as_slice());
-                let fingerprint = content.fingerprint(&request.params);
-                let derived = work_key(&stored.spec, fingerprint, &stamps, local_env);
-                Box::pin(self.choose(&chooser, &queue, (&derived, content), plan.as_ref())).await?
-            }
-        };
+        let run =
+            Box::pin(self.choose(&chooser, &queue, (&derived, &content), plan.as_ref())).await?;
         Ok(StartedRun {
             validated: self,
             runner,
@@ -222,12 +219,21 @@ impl ValidatedRun {
             run,
             spec: stored.spec,
             store,
-            input,
+            content,
             stamps,
             plan,
             trust,
             is_successor: false,
         })
+    }
+
+    /// Hashes the input files, which then stand in for their copies in the store of the runner.
+    async fn hashed(&self, mut content: Content, runner: Option<&Runner>) -> Result<Content> {
+        content.hash(&self.hashes, &self.request.events).await?;
+        if let Some(runner) = runner {
+            runner.local_files().add_inputs(&self.hashes);
+        }
+        Ok(content)
     }
 
     /// Returns the plan for all items, and says what has changed. Without a plan, the run needs all its files in the store.
@@ -264,7 +270,7 @@ impl ValidatedRun {
         is_needed.then_some(plan)
     }
 
-    /// Chooses the run of edition 2 for the hashed input with its derived key. `queue` has the blob store, if there is one.
+    /// Chooses the run for the hashed input with its derived key. `queue` has the blob store, if there is one.
     async fn choose(
         &self,
         chooser: &Chooser<'_>,
@@ -304,56 +310,46 @@ impl ValidatedRun {
     }
 
     /// Predicts the jobs of each stage, and the files that the run removes. Without a runner, nothing is cached.
-    pub async fn forecast(&self, runner: Option<&Runner>) -> Result<DryRun> {
+    pub(crate) async fn forecast(&self, runner: Option<&Runner>) -> Result<DryRun> {
         let request = &self.request;
-        let RunInput::Edition2(mut content) = self.input.clone() else {
-            unreachable!("a dry run of edition 1 is not validated");
+        let spec = self.hashed_spec().await?;
+        let content = self.hashed(self.content.clone(), runner).await?;
+        let store = match runner {
+            Some(runner) => runner.readable_store().await,
+            None => None,
         };
-        let definition = self.hashed_definition().await?;
-        content.hash(&self.hashes, &request.events).await?;
-        let mut store = None;
-        if let Some(runner) = runner {
-            runner.local_files().add_inputs(&self.hashes);
-            store = runner.readable_store().await;
-        }
-        let spec = definition.spec.as_ref().unwrap_or(&self.spec);
         let queue = runner.map(|runner| with_store(runner, store.clone()));
         let planner = Planner {
             validated: self,
             queue: queue.as_ref(),
-            spec,
-            recipes: &KnownRecipes::load(request.workers.as_ref().map(LocalWorkers::state_dir)),
+            spec: &spec,
+            recipes: &KnownRecipes::load(request.state_dir()),
             delivered: LocalFiles::new(None),
             trust: Trust::Forecast,
         };
         let outlook = Box::pin(planner.plan(&content.items)).await?.outlook;
         let mut removals = Removals::default();
         if let Some(delivery) = &self.delivery {
-            let run = (spec, &request.params, content.fingerprint(&request.params));
+            let run = (&spec, &request.params, content.fingerprint(&request.params));
             removals = Box::pin(delivery.removals(&outlook, run, store)).await?;
         }
         Ok(DryRun {
+            pipeline: request.definition.name.clone(),
+            spec,
             items: content.items.len(),
             stages: outlook.stages,
             removals,
         })
     }
 
-    /// Opens the blob store. Only a run with input files needs one, and edition 2 uses any other to find lost files.
+    /// Opens the blob store. Only a run with input files needs one. Any other uses it to find lost files.
     async fn open_store(&self, runner: &Runner) -> Result<Option<Blobs>> {
-        let has_files = match &self.input {
-            RunInput::Edition1 { inputs, .. } => inputs.iter().any(|input| input.file.is_some()),
-            RunInput::Edition2(content) => !content.files.is_empty(),
-        };
-        if has_files {
-            let store = require_store(runner.store.writable().await?);
-            let hint = Hint::new("with --local, a run needs no store");
-            return store.map(Some).map_err(|error| error.with_hint(hint));
+        if self.content.files.is_empty() {
+            return Ok(runner.readable_store().await);
         }
-        match self.input {
-            RunInput::Edition1 { .. } => Ok(None),
-            RunInput::Edition2(_) => Ok(runner.readable_store().await),
-        }
+        let store = require_store(runner.store.writable().await?);
+        let hint = Hint::new("with --local, a run needs no store");
+        store.map(Some).map_err(|error| error.with_hint(hint))
     }
 
     /// Returns what the key of a run covers of its local workers: their variables, and their images and options in the same form.
@@ -374,19 +370,5 @@ fn with_store(runner: &Runner, store: Option<Blobs>) -> Queue {
     match store {
         Some(store) => queue.blobs(store),
         None => queue,
-    }
-}
-
-impl RunInput {
-    /// Returns the input files in edition 2, whose directory of results keeps a record of them.
-    fn files(&self) -> Option<InputFiles> {
-        match self {
-            Self::Edition1 { .. } => None,
-            Self::Edition2(content) => Some(InputFiles {
-                root: content.root.clone(),
-                paths: content.paths(),
-                excluded: content.excluded.clone(),
-            }),
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! Looks ahead at a run of edition 2, to find out which files it needs in the blob store.
+//! Looks ahead at a run, to find out which files it needs in the blob store.
 //!
 //! A job whose files have left the store counts as cached if the directory of the results has them, or if no job that runs will
 //! read them. Otherwise it runs again, and then needs its own inputs. The forecast is repeated until nothing is missing.
@@ -15,7 +15,6 @@ use quorate_core::text::count;
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::Blob;
 use quorate_work_queue::internal::{StandIns as _, TRANSFERS_MAX, blocking};
-use quorate_work_queue::machine::limits;
 use quorate_work_queue::pipelines::{Item, PipelineSpec};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -33,7 +32,7 @@ pub(super) enum Trust {
 /// What a run will do, and what it needs.
 pub(super) struct Plan {
     pub(super) outlook: Outlook,
-    /// Whether the run may lack files. That needs a directory of results, and machine level 4.
+    /// Whether the run may lack files. That needs a directory of results.
     omits_files: bool,
     /// The hashes of the files that jobs may read, and of the results.
     read: BTreeSet<Arc<str>>,
@@ -59,10 +58,7 @@ pub(super) struct Planner<'a> {
 impl Planner<'_> {
     pub(super) async fn plan(self, items: &[Item]) -> Result<Plan> {
         let expected = self.read_directory()?;
-        let omits_files = match self.queue {
-            Some(queue) if self.validated.delivery.is_some() => takes_absent_files(queue).await,
-            _ => false,
-        };
+        let omits_files = self.queue.is_some() && self.validated.delivery.is_some();
         let mut remade = BTreeSet::new();
         loop {
             let mut outlook = self.forecast(items, omits_files.then_some(&remade)).await?;
@@ -147,13 +143,6 @@ impl Planner<'_> {
         };
         Ok(Box::pin(forecast.run(items)).await?)
     }
-}
-
-/// Whether the cluster has the machine level for a list of absent files.
-async fn takes_absent_files(queue: &Queue) -> bool {
-    // A client learns the level from this request.
-    let service = queue.service();
-    service.cluster().await.is_ok() && service.known_level() >= limits::ABSENT_FILES_LEVEL
 }
 
 /// Returns each file with its stand-in.

@@ -22,39 +22,29 @@ pub fn warn_of_commands(
     env: &[(OsString, OsString)],
     events: &Events,
 ) {
-    let edition = if spec.is_edition_2() {
-        ""
-    } else {
-        "write edition = 2, "
-    };
     for stage in &spec.stages {
         let name = &stage.name;
-        if spec.is_edition_2() && agent::has_unchecked_pipe(stage) {
+        if agent::has_unchecked_pipe(stage) {
             events.warn(format_args!(
                 "stage {name} has a pipe, and shell ignores the failure of each command before a |; write bash instead of shell"
             ));
         }
         for path in agent::undeclared_files(stage, dir, env) {
             events.warn(on_one_line(&format!(
-                "stage {name} names {}, whose changes repeat no job; if the command reads it, {edition}declare it in files, \
+                "stage {name} names {}, whose changes repeat no job; if the command reads it, declare it in files, \
                  and read it from $WORK_FILES_DIR",
                 path.display()
             )));
         }
         // Without the cache, each run loads the present modules.
-        if stage.cache != Some(false) {
-            warn_of_modules(
-                stage,
-                &agent::undeclared_modules(stage, dir, env),
-                edition,
-                events,
-            );
+        if stage.cache == Some(true) {
+            warn_of_modules(stage, &agent::undeclared_modules(stage, dir, env), events);
         }
     }
 }
 
 /// Warns of undeclared modules. Their paths are absolute if they are outside of the directory of the pipeline.
-fn warn_of_modules(stage: &Stage, modules: &[PathBuf], edition: &str, events: &Events) {
+fn warn_of_modules(stage: &Stage, modules: &[PathBuf], events: &Events) {
     let (outside, inside): (Vec<&PathBuf>, _) = modules.iter().partition(|path| path.is_absolute());
     for (modules, remedy) in [
         (inside, "add to the files of the stage"),
@@ -71,7 +61,7 @@ fn warn_of_modules(stage: &Stage, modules: &[PathBuf], edition: &str, events: &E
         };
         if !named.is_empty() {
             events.warn(format_args!(
-                "stage {} loads undeclared modules, which a job lacks or whose changes repeat no job; {edition}{remedy}: {}{others}",
+                "stage {} loads undeclared modules, which a job lacks or whose changes repeat no job; {remedy}: {}{others}",
                 stage.name,
                 named.join(", ")
             ));

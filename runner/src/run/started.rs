@@ -2,13 +2,13 @@
 
 use super::feed::Feeder;
 use super::plan::{Plan, Trust};
-use super::{RunInput, ValidatedRun, stale};
+use super::{ValidatedRun, stale};
 use crate::choice::key::script_stamps;
 use crate::choice::known::KnownRun;
 use crate::choice::{is_cheap_to_repeat, until_lost};
-use crate::edition1;
 use crate::error::{Error, Result};
 use crate::hashes::stamp::Stamp;
+use crate::inputs::content::Content;
 use crate::results::WrittenFile;
 use crate::runner::Runner;
 use quorate_work_queue::files::{Blob, Blobs};
@@ -18,6 +18,7 @@ use std::path::Path;
 
 /// The run that serves a request.
 pub struct StartedRun<'a> {
+    /// Its handle in the queue.
     pub run: Run,
     /// The state of the run before this process has added any input.
     pub first: RunView,
@@ -26,9 +27,9 @@ pub struct StartedRun<'a> {
     /// The stored definition.
     pub(super) spec: PipelineSpec,
     pub(super) store: Option<Blobs>,
-    /// The items, whose files are hashed in edition 2.
-    pub(super) input: RunInput,
-    /// The stamps of the scripts of each stage at the start, in edition 2.
+    /// The items, with their hashed files.
+    pub(super) content: Content,
+    /// The stamps of the scripts of each stage at the start.
     pub(super) stamps: Vec<Vec<Stamp>>,
     pub(super) plan: Option<Plan>,
     pub(super) trust: Trust,
@@ -42,6 +43,7 @@ pub enum Ending<E> {
     Completed(Vec<WrittenFile>),
     /// The watcher has given up, because only dead jobs are left.
     Held {
+        /// What the watcher has reported.
         error: E,
         /// Why the results so far could not be written.
         delivery: Option<Error>,
@@ -54,7 +56,7 @@ pub enum Ending<E> {
 
 impl<'a> StartedRun<'a> {
     /// Uploads the files, and adds the items that the run does not have yet.
-    pub async fn feed(&self) -> Result<()> {
+    pub(super) async fn feed(&self) -> Result<()> {
         let request = &self.validated.request;
         let hashes = &self.validated.hashes;
         let feeder = Feeder {
@@ -65,21 +67,14 @@ impl<'a> StartedRun<'a> {
             view: &self.first,
             events: &request.events,
         };
-        let fed = match &self.input {
-            RunInput::Edition1 { inputs, .. } => {
-                edition1::feed(&feeder, inputs, &request.items).await
-            }
-            RunInput::Edition2(content) => {
-                let plan = self.plan.as_ref().filter(|_| self.relies_on_plan());
-                let needs_copy = |input: &Blob| plan.is_none_or(|plan| plan.needs(input));
-                if let Some(pace) = self.pace(content) {
-                    let is_read =
-                        |input: &Blob| self.plan.as_ref().is_none_or(|plan| plan.needs(input));
-                    feeder.in_portions(content.clone(), pace, is_read).await
-                } else {
-                    feeder.content(content.clone(), hashes, needs_copy).await
-                }
-            }
+        let content = self.content.clone();
+        let fed = if let Some(pace) = self.pace(&content) {
+            let is_read = |input: &Blob| self.plan.as_ref().is_none_or(|plan| plan.needs(input));
+            feeder.in_portions(content, pace, is_read).await
+        } else {
+            let plan = self.plan.as_ref().filter(|_| self.relies_on_plan());
+            let needs_copy = |input: &Blob| plan.is_none_or(|plan| plan.needs(input));
+            feeder.content(content, hashes, needs_copy).await
         };
         // The run can take days, and a kill would lose the names of the uploaded copies.
         hashes.save();
@@ -102,12 +97,9 @@ impl<'a> StartedRun<'a> {
         ended.unwrap_or(Ok(Ending::Interrupted))
     }
 
-    /// Writes the results that a held run has, and returns their directory. Edition 1 cannot, because it never replaces a file.
+    /// Writes the results that a held run has, and returns their directory.
     pub async fn deliver_so_far(&self) -> Option<Result<&'a Path>> {
         let destination = self.validated.request.destination.as_ref()?;
-        if !self.is_edition_2() {
-            return None;
-        }
         Some(self.deliver().await.map(|_| destination.dir.as_path()))
     }
 
@@ -124,8 +116,7 @@ impl<'a> StartedRun<'a> {
             return Ok(Some(started));
         }
         let is_chosen_by_user = request.key.is_some() || request.resume.is_requested();
-        if !self.is_edition_2()
-            || self.runner.is_local()
+        if self.runner.is_local()
             || is_chosen_by_user
             || !self.run.is_existing()
             || self.is_successor
@@ -148,10 +139,6 @@ impl<'a> StartedRun<'a> {
         self.trust == Trust::Forecast && self.first.absent_files.is_some()
     }
 
-    fn is_edition_2(&self) -> bool {
-        matches!(self.input, RunInput::Edition2(_))
-    }
-
     async fn wait_and_deliver<E: From<Error>>(
         &self,
         watching: impl Future<Output = Result<Option<E>, E>>,
@@ -159,7 +146,7 @@ impl<'a> StartedRun<'a> {
         let feeding = async { Ok(self.feed().await?) };
         let ((), held) = tokio::select! {
             ended = futures::future::try_join(feeding, watching) => ended?,
-            error = self.until_lost() => return Ok(self.replace(error).await?),
+            error = until_lost(&self.runner.queue, self.store.clone(), &self.run) => return Ok(self.replace(error).await?),
             never = Box::pin(self.spill_continuously()) => match never {},
         };
         let ending = match held {
@@ -190,20 +177,13 @@ impl<'a> StartedRun<'a> {
         Ok(Ending::Replaced)
     }
 
-    /// Waits until a file of the run is missing. Only edition 2 looks for that, because its next run can make the file again.
-    async fn until_lost(&self) -> Error {
-        let store = self.store.clone().filter(|_| self.is_edition_2());
-        until_lost(&self.runner.queue, store, &self.run).await
-    }
-
     async fn deliver(&self) -> Result<Vec<WrittenFile>> {
         let events = &self.validated.request.events;
         let Some(delivery) = &self.validated.delivery else {
             return Ok(Vec::new());
         };
         let written = Box::pin(delivery.deliver(self.runner, &self.run, events)).await;
-        if self.is_edition_2()
-            && let Err(error) = Box::pin(self.trim()).await
+        if let Err(error) = Box::pin(self.trim()).await
             && written.is_ok()
         {
             events.warn(format_args!("cannot shrink the cache: {error}"));
@@ -214,7 +194,7 @@ impl<'a> StartedRun<'a> {
     async fn forget_repeated(&self) {
         let request = &self.validated.request;
         let is_chosen_by_user = request.key.is_some() || request.resume.is_requested();
-        let may_repeat = self.is_edition_2() && !is_chosen_by_user && !self.run.is_existing();
+        let may_repeat = !is_chosen_by_user && !self.run.is_existing();
         if let Some(host) = self.runner.host.as_ref().filter(|_| may_repeat)
             && let Err(error) = Box::pin(host.forget_repeated(&self.first)).await
         {
@@ -226,9 +206,6 @@ impl<'a> StartedRun<'a> {
 
     async fn warn_of_stale_results(&self) {
         let request = &self.validated.request;
-        if !self.is_edition_2() {
-            return;
-        }
         let Ok(view) = self.run.view().await else {
             return;
         };

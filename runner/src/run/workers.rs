@@ -14,21 +14,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
-pub struct WorkerOptions {
+pub(crate) struct WorkerOptions {
     /// The jobs of each stage that execute concurrently. By default the number of cores, or as many as its resources allow.
-    pub slots: Option<usize>,
-    pub provides: Resources,
+    pub(crate) slots: Option<usize>,
+    pub(crate) provides: Resources,
     /// The variables that the commands receive.
-    pub env: Vec<(OsString, OsString)>,
+    pub(crate) env: Vec<(OsString, OsString)>,
     /// Further variables, which are in no key, and are masked in logs.
-    pub secrets: Secrets,
+    pub(crate) secrets: Secrets,
     /// The program of the container engine.
-    pub engine: Option<OsString>,
-    pub endpoint: EndpointOptions,
+    pub(crate) engine: Option<OsString>,
+    pub(crate) endpoint: EndpointOptions,
 }
 
 /// The workers for all stages of a pipeline.
-pub struct LocalWorkers {
+pub(crate) struct LocalWorkers {
     name: Name,
     spec: PipelineSpec,
     /// The directory of the pipeline's file.
@@ -41,7 +41,11 @@ pub struct LocalWorkers {
 
 impl LocalWorkers {
     /// Checks that this process can run all stages of a pipeline.
-    pub fn new(definition: &Definition, state_dir: &Path, options: WorkerOptions) -> Result<Self> {
+    pub(crate) fn new(
+        definition: &Definition,
+        state_dir: &Path,
+        options: WorkerOptions,
+    ) -> Result<Self> {
         let name = definition.name.clone();
         let Some(spec) = definition.spec.clone() else {
             return Err(Error::usage(format!(

@@ -1,11 +1,11 @@
-//! Proves what the cache stores and replays, that forecasts agree with runs, and how the editions treat files.
+//! Proves what the cache stores and replays, and that forecasts agree with runs.
 
 use super::project::Project;
 use quorate_work_queue::pipelines::{Item, NewRun};
 use quorate_work_queue::queues::Name;
 
 fn one_stage(fields: &str) -> String {
-    format!("edition = 2\n[[stages]]\nname = 'a'\n{fields}")
+    format!("[[stages]]\nname = 'a'\n{fields}")
 }
 
 fn one_item() -> NewRun {
@@ -133,8 +133,10 @@ async fn nothing_is_stored_if_a_job_changes_its_script_or_a_declared_file() {
 }
 
 #[tokio::test]
-async fn edition_1_finds_a_copy_of_a_relative_script_and_emits_no_byte_order_marks() {
-    let project = Project::new().await;
+async fn a_stored_pipeline_without_an_edition_finds_a_copy_of_a_relative_script_and_emits_no_byte_order_marks()
+ {
+    let mut project = Project::new().await;
+    project.has_edition = false;
     let script = "printf '\u{feff}a\\r\\n\u{feff}\u{feff}b' >>emit; echo >>\"$0\"\n";
     project.write("scripts/a.sh", script);
     let file = "[[stages]]\nname = 'a'\ncommand = ['sh', 'scripts/a.sh']";

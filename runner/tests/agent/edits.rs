@@ -41,8 +41,7 @@ async fn run(project: &mut Project, pipeline: &str, state: u32) -> Ran {
     let (stage, command) = (value(Bug::StageName), value(Bug::Command));
     let kind = if is_set(Bug::Kind) { "join" } else { "reduce" };
     let file = format!(
-        r#"edition = 2
-        image = "tool"
+        r#"image = "tool"
         [[stages]]
         name = "s{stage}"
         queue = "{pipeline}"

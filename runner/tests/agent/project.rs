@@ -16,6 +16,8 @@ pub(super) struct Project {
     pub(super) queue: Queue,
     pub(super) blobs: Blobs,
     pub(super) images: Images,
+    /// Whether the stored pipeline keeps the edition of its file.
+    pub(super) has_edition: bool,
 }
 
 /// A completed run.
@@ -39,6 +41,7 @@ impl Project {
             queue,
             blobs,
             images: Images::default(),
+            has_edition: true,
         }
     }
 
@@ -68,6 +71,7 @@ impl Project {
     async fn run_unbounded(&self, name: &str, file: &str, new: NewRun) -> Ran {
         let (pipeline, dir) = (Name::new(name).unwrap(), self.bench.dir.path());
         let mut spec = PipelineSpec::from_toml(&file.replace('@', dir.to_str().unwrap())).unwrap();
+        spec.edition.take_if(|_| !self.has_edition);
         for stage in &mut spec.stages {
             stage.job.max_attempts = stage.has_jobs().then_some(1);
             for path in &stage.files {

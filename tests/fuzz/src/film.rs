@@ -143,6 +143,7 @@ pub(super) fn item(input: &[u8]) -> String {
         outputs: dir.path().to_owned(),
         progress: None,
         manifest: Some(file("manifest.jsonl", manifest.into())),
+        origin_stem: None,
     };
     let result =
         run(&TOOLS.1, &contract).map_or_else(|error| error.to_string(), |()| String::new());

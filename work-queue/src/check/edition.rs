@@ -1,4 +1,6 @@
 //! Validates what edition 2 adds to pipelines: `shell`, `bash`, parameters, declared files and the cache.
+//!
+//! Each file has edition 2. A definition that a program builds, or sends as JSON, has it only if it says so.
 
 use super::field::{COUNT_MAX, at_most, blob, blobs, range, text, within};
 use crate::machine::{CacheKey, CacheNote, PipelineSpec, Stage, limits};
@@ -19,7 +21,7 @@ impl PipelineSpec {
         ensure!(
             edition == 2,
             InvalidArgument,
-            "edition: this version of Quorate has no edition {edition}; write edition = 2, or update Quorate"
+            "edition: this version of Quorate has no edition {edition}; leave the field out, or update Quorate"
         );
         let retention_ms = *self
             .cache_retention_ms
@@ -153,7 +155,7 @@ fn unset(fields: &[(&str, bool)]) -> Result<(), Error> {
         ensure!(
             !is_set,
             InvalidArgument,
-            "{field}: the field needs edition 2; write edition = 2 at the top of the file"
+            "{field}: the field needs edition 2; set edition to 2 in the definition"
         );
     }
     Ok(())

@@ -72,7 +72,7 @@ impl PipelineSpec {
         ensure!(
             index == 0 || !from.is_empty() || self.is_edition_2(),
             InvalidArgument,
-            "no item can reach it, because only the first stage receives the input; name its sources in from, or write edition = 2 at the top of the file"
+            "no item can reach it, because only the first stage receives the input; name its sources in from, or set edition to 2 in the definition"
         );
         for (position, source) in from.iter().enumerate() {
             ensure!(

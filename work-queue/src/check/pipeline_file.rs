@@ -18,19 +18,19 @@ use std::marker::PhantomData;
 const TEXT_BYTES_MAX: usize = 4 * limits::PIPELINE_BYTES_MAX;
 
 impl PipelineSpec {
-    /// Reads a definition in TOML. [`PipelineSpec::check`] validates it.
+    /// Reads a definition in TOML, which has edition 2 even if it does not say so. [`PipelineSpec::check`] validates it.
     pub fn from_toml(text: &str) -> Result<Self, Error> {
         size(text.len(), TEXT_BYTES_MAX)?;
         // The parser would keep the carriage returns of a script in a multi-line string.
         let file = toml::from_str::<File>(&with_line_feeds(text));
-        file.map(File::into_spec).map_err(unreadable)
+        file.map_err(unreadable)?.into_spec()
     }
 
-    /// Reads a definition in YAML, which includes JSON. [`PipelineSpec::check`] validates it.
+    /// Like [`PipelineSpec::from_toml`], for YAML, which includes JSON.
     pub fn from_yaml(text: &str) -> Result<Self, Error> {
         size(text.len(), TEXT_BYTES_MAX)?;
         let file = serde_saphyr::from_str::<File>(text);
-        file.map(File::into_spec).map_err(unreadable)
+        file.map_err(unreadable)?.into_spec()
     }
 }
 
@@ -61,22 +61,27 @@ struct File {
 }
 
 impl File {
-    fn into_spec(mut self) -> PipelineSpec {
+    fn into_spec(mut self) -> Result<PipelineSpec, Error> {
+        ensure!(
+            self.edition != Some(1),
+            InvalidArgument,
+            "edition: a file can no longer have edition 1; remove the line, and set cache = false in each stage that has side effects"
+        );
         for FileStage(stage) in &mut self.stages {
             let has_script = stage.shell.is_some() || stage.bash.is_some();
             if stage.image.is_none() && (has_script || !stage.command.is_empty()) {
                 stage.image.clone_from(&self.image);
             }
         }
-        PipelineSpec {
+        Ok(PipelineSpec {
             name: self.name,
             stages: self.stages.into_iter().map(|stage| stage.0).collect(),
             retention_ms: self.retention_ms,
             free_intermediate_files: self.free_intermediate_files,
-            edition: self.edition,
+            edition: self.edition.or(Some(2)),
             cache_retention_ms: self.cache_retention_ms,
             cache_max_bytes: self.cache_max_bytes,
-        }
+        })
     }
 }
 
@@ -281,8 +286,20 @@ mod tests {
     }
 
     #[test]
+    fn a_file_has_edition_2_with_or_without_that_line() {
+        let toml = |top| PipelineSpec::from_toml(&format!("{top}\nstages = [{{ name = 'a' }}]"));
+        let stated = toml("edition = 2").unwrap();
+        assert_eq!(stated.edition, Some(2));
+        assert_eq!(toml("").unwrap(), stated);
+        assert_eq!(PipelineSpec::from_yaml("stages: [{name: a}]"), Ok(stated));
+        let error = toml("edition = 1").unwrap_err().detail;
+        assert!(error.contains("remove the line"), "{error}");
+    }
+
+    #[test]
     fn a_single_name_is_a_list_of_one() {
-        let lists = r#"{"stages": [{"name": "b", "from": ["a"], "values": ["jpg"]}]}"#;
+        let lists =
+            r#"{"edition": 2, "stages": [{"name": "b", "from": ["a"], "values": ["jpg"]}]}"#;
         let expected = Ok(serde_json::from_str::<PipelineSpec>(lists).unwrap());
         let toml = "[[stages]]\nname = 'b'\nfrom = 'a'\nvalues = 'jpg'";
         assert_eq!(PipelineSpec::from_toml(toml), expected);

@@ -21,7 +21,7 @@ async fn pipelines() {
     let stored = send("PUT", "/v1/pipelines/p", "application/toml", toml.into())
         .await
         .ok();
-    let json = json!({"stages": stored["stages"]}).to_string();
+    let json = json!({"edition": 2, "stages": stored["stages"]}).to_string();
     for (kind, text) in [("application/yaml", yaml.into()), (JSON.1, json)] {
         assert_eq!(
             send("PUT", "/v1/pipelines/p", kind, text).await.ok(),

@@ -6,8 +6,7 @@ use crate::tunnel::{self, Kubectl};
 use quorate_core::error::{Hint, Reason};
 use quorate_core::files;
 use quorate_core::text::{hex, on_one_line, shell_word, with_line_feeds};
-use quorate_runner::agent;
-use quorate_runner::definition::Definition;
+use quorate_runner::{PipelineRef, agent};
 use quorate_work_queue::pipelines::PipelineSpec;
 use quorate_work_queue::queues::Name;
 use serde_json::Value;
@@ -38,18 +37,21 @@ struct Source {
     scripts: BTreeMap<String, PathBuf>,
 }
 
-/// If the cluster is a release, warns once if it lacks the pipeline in `file`, and fails if it has other scripts. With any cluster,
+/// If the cluster is a release, warns once if it lacks the pipeline in a file, and fails if it has other scripts. With any cluster,
 /// later advice names this file. Call it after connecting, and after the declared files are hashed.
-pub(crate) async fn compare(file: &str, definition: &Definition, output: Output) -> Outcome {
-    let Some(spec) = definition.spec.as_ref().filter(|_| SOURCE.get().is_none()) else {
+pub(crate) async fn compare(
+    pipeline: &PipelineRef,
+    spec: &PipelineSpec,
+    output: Output,
+) -> Outcome {
+    let (PipelineRef::File(file), Some(name)) = (pipeline, &spec.name) else {
         return Ok(());
     };
-    let name = &definition.name;
     let source = SOURCE.get_or_init(|| Source {
         pipeline: name.clone(),
-        file: file.to_owned(),
+        file: pipeline.to_string(),
         key: OnceLock::new(),
-        scripts: scripts(spec, &definition.dir),
+        scripts: scripts(spec, file.parent().unwrap_or(file)),
     });
     let has_image = spec.stages.iter().any(|it| it.image.is_some());
     let Some(kubectl) = tunnel::kubectl().filter(|_| has_image) else {

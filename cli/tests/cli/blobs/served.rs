@@ -129,7 +129,7 @@ fn files_pass_once_and_survive_a_cut_connection() {
 fn a_repeated_pipeline_transfers_no_file() {
     let (_store, site, relay) = start();
     let shell = r#"cat "$WORK_INPUT" "$WORK_FILES_DIR/logo" > "$WORK_OUTPUT_DIR/both""#;
-    let spec = json!({"edition": 2, "stages": [{"name": "s", "files": ["logo"], "shell": shell}]});
+    let spec = json!({"stages": [{"name": "s", "files": ["logo"], "shell": shell}]});
     fs::write(site.dev.path("p.yaml"), spec.to_string()).unwrap();
     let files = [content(FAULT_AT, 1), content(FAULT_AT, 2)];
     fs::write(site.dev.path("film"), &files[0]).unwrap();
@@ -198,7 +198,7 @@ async fn a_file_that_changes_is_neither_fetched_nor_stored() {
 #[test]
 fn without_any_store_commands_name_the_setting_and_create_nothing() {
     let site = Site::start(Vec::new());
-    let spec = json!({"edition": 2, "stages": [{"name": "s", "shell": "true"}]});
+    let spec = json!({"stages": [{"name": "s", "shell": "true"}]});
     fs::write(site.dev.path("p.yaml"), spec.to_string()).unwrap();
     fs::write(site.dev.path("film"), "film").unwrap();
     for line in [

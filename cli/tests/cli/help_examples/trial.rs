@@ -21,8 +21,7 @@ use std::time::{Duration, Instant};
 /// The directory with the stand-ins for other programs.
 const STAND_INS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/help_examples/bin");
 
-const PIPELINE: &str = "edition = 2
-[[stages]]
+const PIPELINE: &str = "[[stages]]
 name = 'encode'
 params = { crf = 23 }
 shell = 'true'";

@@ -12,7 +12,7 @@ fn pipeline(word: &str) -> String {
     let script = format!(
         r#"s=$WORK_INPUT_STEM; printf $s >> "$DIR/ran"; test $s != b || test -e "$DIR/go" || exit 65; printf {word} > "$out/$s""#
     );
-    json!({"edition": 2, "stages": [stage("s", "map", &[], &script)]}).to_string()
+    json!({"stages": [stage("s", "map", &[], &script)]}).to_string()
 }
 
 /// Returns a project with a held run, which has delivered its one result.
@@ -44,7 +44,7 @@ fn only_resume_keeps_the_work_of_an_old_command() {
 fn an_interrupted_from_continues_and_applies_to_the_run_that_replaces_it() {
     let project = Project::new(&[]);
     let script = r#"s=$WORK_INPUT_STEM; printf $s >> "$DIR/ran"; test ! -e "$DIR/slow-$s" || sleep 60; cp "$DIR/v" "$out/$s""#;
-    let spec = json!({"edition": 2, "stages": [stage("s", "map", &[], script)]});
+    let spec = json!({"stages": [stage("s", "map", &[], script)]});
     for (name, text) in [
         ("p.yaml", &*spec.to_string()),
         ("in/a", "a"),
@@ -116,10 +116,7 @@ fn a_dry_run_stores_nothing_and_results_are_never_inputs() {
     let script = r#"cat "$WORK_FILES_DIR/logo" "$WORK_ITEM_FILE" > "$out/a.txt""#;
     let marked = with(stage("s", "map", &[], script), "files", json!(["logo"]));
     let project = Project::new(&[]);
-    project.write(
-        "p.yaml",
-        &json!({"edition": 2, "stages": [marked]}).to_string(),
-    );
+    project.write("p.yaml", &json!({"stages": [marked]}).to_string());
     project.write("in/a.txt", "a");
     project.write("logo", "one ");
     let run = "pipeline run p.yaml **/*.txt --local --to out --template {path}";
@@ -147,27 +144,4 @@ fn a_dry_run_stores_nothing_and_results_are_never_inputs() {
         serde_json::from_str::<Value>(&stored).unwrap()["version"],
         1
     );
-}
-
-#[test]
-fn in_edition_1_other_variables_and_from_start_a_new_run() {
-    let project = Project::new(&[]);
-    let (logo, ran) = (project.path("logo.png"), project.path("ran"));
-    let script = r#"printf "${CRF:-none} " >> "$1""#;
-    project.write("logo.png", "");
-    project.define(&[json!({"name": "s", "command": ["sh", "-c", script, logo, ran]})]);
-    let run = "pipeline run p.yaml 1 --local";
-    for options in [
-        " --env CRF=23",
-        " --env CRF=30",
-        " --env CRF=23",
-        "",
-        " --from s",
-    ] {
-        let (_, said) = project.ends(0, &format!("{run}{options}"));
-        assert!(said.contains("logo.png"), "{said}");
-    }
-    assert_eq!(project.read("ran"), "23 30 none none ");
-    let (_, error) = project.ends(2, &format!("{run} --dry-run"));
-    assert!(error.contains("edition = 2"), "{error}");
 }

@@ -6,15 +6,6 @@ use serde_json::{Value, json};
 
 pub(super) const COPY: &str = r#"cp "$WORK_INPUT_DIR"/* "$out""#;
 
-pub(super) fn edition_2(stages: &[Value]) -> Project {
-    let project = Project::new(&[]);
-    project.write(
-        "p.yaml",
-        &json!({"edition": 2, "stages": stages}).to_string(),
-    );
-    project
-}
-
 #[track_caller]
 pub(super) fn says(project: &Project, code: i32, line: &str, text: &str) {
     let (_, log) = project.ends(code, line);
@@ -31,7 +22,7 @@ pub(super) fn document(project: &Project, line: &str) -> Value {
 
 #[test]
 fn later_runs_keep_the_root_and_the_results_of_deleted_inputs() {
-    let project = edition_2(&[
+    let project = Project::new(&[
         with(stage("copy", "map", &[], COPY), "publish", json!(true)),
         stage(
             "index",
@@ -80,7 +71,7 @@ fn later_runs_keep_the_root_and_the_results_of_deleted_inputs() {
 
 #[test]
 fn payloads_get_distinct_names() {
-    let project = edition_2(&[stage("a", "map", &[], r#"seq 2 >> "$WORK_EMIT_FILE""#)]);
+    let project = Project::new(&[stage("a", "map", &[], r#"seq 2 >> "$WORK_EMIT_FILE""#)]);
     project.write("f", "f");
     says(
         &project,
@@ -94,18 +85,18 @@ fn payloads_get_distinct_names() {
 }
 
 #[test]
-fn edition_1_warns_and_keeps_no_hidden_file() {
+fn an_empty_result_and_the_files_of_unknown_runs_get_a_warning() {
     let script = r#"test $n = 1 || { mkdir "$out/d"; echo > "$out/d/x"; }"#;
     let project = Project::new(&[stage("a", "map", &[], script)]);
-    let run = "pipeline run p.yaml 1 2 --local --to out";
-    says(&project, 2, &format!("{run} --prune"), "edition = 2");
-    project.write("out/000007-x", "");
+    project.write("out/000007-x", "old");
     project.write("out/.quorate-partial-0/half", "");
-    let (_, log) = project.ends(0, run);
-    for text in ["WORK_OUTPUT_DIR", "flattened", "another run"] {
+    let (_, log) = project.ends(0, "pipeline run p.yaml 1 2 --local --to out --prune");
+    for text in ["WORK_OUTPUT_DIR", "another run"] {
         assert!(log.contains(text), "{text}: {log}");
     }
-    assert_eq!(project.path("out").read_dir().unwrap().count(), 2);
+    assert_eq!(project.read("out/000001-d/x"), "\n");
+    assert_eq!(project.read("out/000007-x"), "old");
+    assert!(!project.path("out/.quorate-partial-0").exists());
 }
 
 #[test]

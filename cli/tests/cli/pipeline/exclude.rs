@@ -7,10 +7,7 @@ use serde_json::json;
 fn excluded_inputs_are_left_out_and_the_other_results_keep_their_paths() {
     let project = Project::new(&[]);
     let stage = json!({"name": "s", "shell": "cp input/* output"});
-    project.write(
-        "p.yaml",
-        &json!({"edition": 2, "stages": [stage]}).to_string(),
-    );
+    project.write("p.yaml", &json!({"stages": [stage]}).to_string());
     for name in ["in/x/a1", "in/x/a[1]", "in/y/b"] {
         project.write(name, "text");
     }

@@ -20,8 +20,6 @@ echo "made $WORK_INPUT_STEM"; cp "$WORK_INPUT" "$WORK_OUTPUT_DIR/"
 
 /// A map and a join, with the default attempts.
 const PIPELINE: &str = r#"
-edition = 2
-
 [[stages]]
 name = "thumb"
 publish = true

@@ -8,8 +8,13 @@ const WRITE: &str = "for i in $(seq $n); do echo $i > page-$i; done";
 /// Adds up the numbers in all input files.
 const SUM: &str = r#"cd "$WORK_INPUT_DIR"; echo $(($(cat * | paste -s -d+))) > "$result""#;
 
+/// Returns the number of entries in a directory, without the hidden record of `--to`.
 fn count(bench: &Bench, dir: &str) -> usize {
-    std::fs::read_dir(bench.dev.path(dir)).unwrap().count()
+    let entries = std::fs::read_dir(bench.dev.path(dir)).unwrap();
+    let names = entries.map(|entry| entry.unwrap().file_name());
+    names
+        .filter(|name| !name.to_string_lossy().starts_with('.'))
+        .count()
 }
 
 /// Proves that a job can have thousands of outputs, and that the cleanup keeps them as long as the job (P26).

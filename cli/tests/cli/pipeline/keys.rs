@@ -10,10 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const RUN: &str = "pipeline run p.yaml in/* --local --to out --env DIR";
 
 fn define(project: &Project, stages: &Value) {
-    project.write(
-        "p.yaml",
-        &json!({"edition": 2, "stages": stages}).to_string(),
-    );
+    project.write("p.yaml", &json!({"stages": stages}).to_string());
 }
 
 fn project(stages: &Value) -> Project {
@@ -102,11 +99,7 @@ fn a_watched_file_keeps_its_time() {
     let bench = Bench::new(Dev::start(), &[]);
     let script = "date -r input/a +%s > output/result.json";
     let stage = json!({"name": "s", "shell": script, "keep_times": true});
-    std::fs::write(
-        &bench.file,
-        json!({"edition": 2, "stages": [stage]}).to_string(),
-    )
-    .unwrap();
+    std::fs::write(&bench.file, json!({"stages": [stage]}).to_string()).unwrap();
     std::fs::create_dir(bench.dev.path("in")).unwrap();
     let file = std::fs::File::create(bench.dev.path("in/a")).unwrap();
     file.set_modified(UNIX_EPOCH + Duration::from_secs(7))

@@ -21,7 +21,7 @@ fn counted(name: &str, kind: &str, from: &[&str], script: &str) -> Value {
 }
 
 fn without_cache(stages: &[Value]) -> String {
-    json!({"edition": 2, "cache_max_bytes": 0, "stages": stages}).to_string()
+    json!({"cache_max_bytes": 0, "stages": stages}).to_string()
 }
 
 /// A stage whose files only pass to the next one, a stage with a list and a tree of results, and a join of those.
@@ -173,7 +173,7 @@ fn an_input_that_changes_before_its_job_fails_alone_and_is_not_cached() {
     let project = Project::new(&[]);
     let script =
         format!(r#"test -e "$DIR/once" || printf new > "$DIR/in/b"; : > "$DIR/once"; {COPY}"#);
-    let spec = json!({"edition": 2, "stages": [stage("s", "map", &[], &script)]});
+    let spec = json!({"stages": [stage("s", "map", &[], &script)]});
     project.write("p.yaml", &spec.to_string());
     for name in ["a", "b", "c"] {
         project.write(&format!("in/{name}"), name);
@@ -188,7 +188,7 @@ fn an_input_that_changes_before_its_job_fails_alone_and_is_not_cached() {
 #[test]
 fn runs_without_changes_add_no_run_and_a_changed_variable_is_named() {
     let project = Project::new(&[]);
-    let spec = json!({"edition": 2, "stages": [counted("s", "map", &[], COPY)]});
+    let spec = json!({"stages": [counted("s", "map", &[], COPY)]});
     project.write("p.yaml", &spec.to_string());
     project.write("in/a", "a");
     for _ in 0..4 {
@@ -212,7 +212,7 @@ fn runs_without_changes_add_no_run_and_a_changed_variable_is_named() {
 fn runs_that_only_retry_a_dead_job_replace_each_other() {
     let project = Project::new(&[]);
     let script = format!(r#"grep -qv broken "$WORK_INPUT" || exit 65; {COPY}"#);
-    let spec = json!({"edition": 2, "stages": [counted("s", "map", &[], &script)]});
+    let spec = json!({"stages": [counted("s", "map", &[], &script)]});
     project.write("p.yaml", &spec.to_string());
     for name in ["a", "b", "broken"] {
         project.write(&format!("in/{name}"), name);
@@ -240,10 +240,7 @@ fn a_repeated_run_keeps_the_jobs_and_results_of_a_stage_without_a_cache() {
         counted("s", "map", &[], COPY),
         with(report, "cache", json!(false)),
     ];
-    project.write(
-        "p.yaml",
-        &json!({"edition": 2, "stages": stages}).to_string(),
-    );
+    project.write("p.yaml", &json!({"stages": stages}).to_string());
     project.write("in/a", "a");
     for _ in 0..4 {
         project.ends(0, RUN);

@@ -142,19 +142,19 @@ fn the_same_command_continues_after_ctrl_c_and_after_a_kill() {
 
     project.write("go", "");
     project.ends(0, RUN);
+    let (runs, _) = project.ends(0, "pipeline runs p --local");
+    assert_eq!(runs.lines().count(), 2, "{runs}");
     let (results, _) = project.ends(0, "pipeline results p --lines --local");
     assert_eq!(results, "1\n2\n3\n");
     project.ends(0, RUN);
     let ran = project.read("ran");
     assert_eq!(['1', '2', '3'].map(|n| ran.matches(n).count()), [1, 3, 1]);
-    let (runs, _) = project.ends(0, "pipeline runs p --local");
-    assert_eq!(runs.lines().count(), 2, "{runs}");
 }
 
 #[test]
-fn a_log_shows_the_run_and_its_progress_and_a_killed_run_can_be_replaced() {
+fn a_log_shows_the_run_and_its_progress_and_a_killed_run_with_a_key_must_be_cancelled() {
     let project = Project::new(&[hanging()]);
-    let first = project.start("first", RUN);
+    let first = project.start("first", &format!("{RUN} --key monday"));
     until("the progress is logged", || {
         project.read("first.err").contains("of p: running, a 1/3")
     });
@@ -186,16 +186,17 @@ fn a_held_run_exits_with_hints_that_work() {
     for (name, text) in [("a", "bad a"), ("b", "good"), ("c", "bad c")] {
         project.write(&format!("in/{name}"), text);
     }
-    let run = "pipeline run p.yaml in/* --local --env DIR --to out --keep-paths";
+    let run = "pipeline run p.yaml in/* --local --env DIR --to out";
     let (_, error) = project.ends(1, run);
     assert!(error.contains("for in/c of stage check is dead"), "{error}");
     assert!(error.contains("no header"), "{error}");
-    assert!(!project.path("out").exists());
+    assert_eq!(project.read("out/b"), "good");
 
     let (job, _) = project.ends(0, hint(&error, "jobs get"));
-    let (skipped, kept) = match job.contains("in/a") {
-        true => ("a", "c"),
-        false => ("c", "a"),
+    let (skipped, kept) = if job.contains("in/a") {
+        ("a", "c")
+    } else {
+        ("c", "a")
     };
     project.ends(0, hint(&error, "jobs skip"));
     project.write(&format!("ok-{kept}"), "");
@@ -230,7 +231,7 @@ fn commands_that_cannot_work_locally_are_refused() {
 }
 
 #[test]
-fn after_a_correction_only_two_jobs_run_and_the_results_have_their_names() {
+fn after_a_correction_resume_runs_only_two_jobs_and_the_results_have_their_names() {
     let stages = |check: &str| {
         let logged = |name, from: &[&str], script: &str| {
             let script = format!(r#"echo {name} >> "$DIR/jobs"; cd "$WORK_INPUT_DIR"; {script}"#);
@@ -254,7 +255,7 @@ fn after_a_correction_only_two_jobs_run_and_the_results_have_their_names() {
 
     project.define(&stages("true"));
     project.write("jobs", "");
-    project.ends(0, run);
+    project.ends(0, &format!("{run} --resume"));
     assert_eq!(project.read("jobs"), "check\npack\n");
     for name in names {
         assert_eq!(project.read(&format!("out/{name}.csv.gz")), name);

@@ -11,6 +11,7 @@ mod hashing;
 mod keys;
 mod library;
 mod local;
+mod no_edition;
 mod old_results;
 mod origin;
 mod resume;

@@ -1,6 +1,6 @@
 //! Proves that no result in the directory of `--to` disappears by surprise.
 
-use super::directory::{COPY, document, edition_2, says};
+use super::directory::{COPY, document, says};
 use super::local::Project;
 use super::{Bench, stage, with};
 use crate::chain::wait;
@@ -26,7 +26,7 @@ impl Project {
 #[test]
 fn other_parameters_add_results_and_only_prune_removes_them_as_a_dry_run_says() {
     let script = r#"echo > "$out/$WORK_INPUT_STEM-$WORK_PARAM_HEIGHT.$(cat "$WORK_INPUT")""#;
-    let project = edition_2(&[with(
+    let project = Project::new(&[with(
         stage("s", "map", &[], script),
         "params",
         json!({"height": "720"}),
@@ -78,7 +78,7 @@ fn two_files_with_one_name_keep_their_own_results_when_the_project_moves() {
         )];
         project.write(
             &format!("{dir}/p.yaml"),
-            &json!({"edition": 2, "stages": stages}).to_string(),
+            &json!({"stages": stages}).to_string(),
         );
     };
     let run = |root: &str, dir: &str| {
@@ -104,7 +104,7 @@ fn two_files_with_one_name_keep_their_own_results_when_the_project_moves() {
 #[test]
 fn a_pipeline_never_removes_what_another_script_or_a_former_file_has_written() {
     let project = Project::new(&[]);
-    let spec = json!({"edition": 2, "stages": [{"name": "s", "shell": "sh step.sh"}]});
+    let spec = json!({"stages": [{"name": "s", "shell": "sh step.sh"}]});
     let run = |dir: &str| {
         project.write(&format!("{dir}/p.yaml"), &spec.to_string());
         project.write(
@@ -130,7 +130,7 @@ fn a_pipeline_never_removes_what_another_script_or_a_former_file_has_written() {
 
 #[test]
 fn prune_refuses_a_missing_disk_until_it_is_confirmed() {
-    let project = edition_2(&[stage("s", "map", &[], COPY)]);
+    let project = Project::new(&[stage("s", "map", &[], COPY)]);
     project.write("in/local", "");
     for number in 0..10 {
         project.write(&format!("in/disk/{number}"), "");
@@ -151,7 +151,7 @@ fn prune_refuses_a_missing_disk_until_it_is_confirmed() {
 
 #[test]
 fn a_trial_with_one_file_does_not_block_the_whole_folder() {
-    let project = edition_2(&[stage("s", "map", &[], COPY)]);
+    let project = Project::new(&[stage("s", "map", &[], COPY)]);
     project.write("in/2025/a", "a");
     project.write("in/2026/b", "b");
     project.ends(0, "pipeline run p.yaml in/2025/a --local --to out");
@@ -161,7 +161,7 @@ fn a_trial_with_one_file_does_not_block_the_whole_folder() {
 
 #[test]
 fn a_path_that_cannot_be_written_stops_no_other() {
-    let project = edition_2(&[stage("s", "map", &[], COPY)]);
+    let project = Project::new(&[stage("s", "map", &[], COPY)]);
     for name in ["a", "b", "c"] {
         project.write(&format!("in/{name}"), name);
     }
@@ -183,11 +183,7 @@ fn a_run_that_ends_late_leaves_the_newer_result_unless_it_is_named() {
     let wait_if_draft = r#"if grep -q draft "$WORK_INPUT"; then : > "$DIR/began"; until [ -e "$DIR/go" ]; do sleep 0.05; done; fi"#;
     let bench = Bench::new(Dev::start(), &[]);
     let stages = [stage("s", "map", &[], &format!("{wait_if_draft}; {COPY}"))];
-    fs::write(
-        &bench.file,
-        json!({"edition": 2, "stages": stages}).to_string(),
-    )
-    .unwrap();
+    fs::write(&bench.file, json!({"stages": stages}).to_string()).unwrap();
     let _worker = bench.work(&["--slots", "2"]);
     let run = ["pipeline", "run", &bench.file, "a", "--to", "out"];
     fs::write(bench.dev.path("a"), "draft").unwrap();

@@ -1,4 +1,4 @@
-//! Tests that items name their input files, and that results can keep the paths of those.
+//! Tests that items name their input files, and that results keep the paths of those.
 
 use super::local::Project;
 use super::{Bench, stage};
@@ -25,14 +25,11 @@ fn a_dead_job_of_a_later_stage_names_its_input_everywhere() {
 
     let _worker = bench.work(&[]);
     let (input, file) = ("in/2026/day.csv", &bench.file);
-    let again = ["pipeline", "run", file, "in/**/*.csv", "--to", "out"];
-    for args in [&["pipeline", "watch", "p"][..], &again] {
-        let (_, log) = bench.ends(1, &[args, &["--exit-when-held"]].concat());
-        assert!(
-            log.contains(input) && log.contains("only dead jobs"),
-            "{log}"
-        );
-    }
+    let (_, log) = bench.ends(1, &["pipeline", "watch", "p", "--exit-when-held"]);
+    assert!(
+        log.contains(input) && log.contains("only dead jobs"),
+        "{log}"
+    );
     let held = bench.dev.json(&["pipeline", "get", "p"]);
     assert_eq!(held["stages"][1]["counts"]["completed"], 1);
     let job = held["stages"][1]["dead_jobs"][0].as_str().unwrap();
@@ -58,12 +55,13 @@ fn a_dead_job_of_a_later_stage_names_its_input_everywhere() {
 
     // The only result does not reveal the common directory of the inputs.
     bench.ends(0, &["jobs", "skip", job]);
-    bench.ends(0, &[&again[..], &["--keep-paths"]].concat());
+    bench.ends(0, &["pipeline", "watch", "p"]);
+    bench.ends(0, &["pipeline", "results", "p", "--to", "out"]);
     assert_eq!(bench.read("out/2025/day.csv"), "good");
 }
 
 #[test]
-fn results_keep_the_directories_of_their_inputs_and_replace_nothing() {
+fn results_keep_the_directories_of_their_inputs_and_replace_no_other_file() {
     let pack =
         r#"f=$(ls "$WORK_INPUT_DIR"); cp "$WORK_INPUT_DIR/$f" "$out/$f.gz"; echo 7 > "$result""#;
     let project = Project::new(&[stage("pack", "map", &[], pack)]);
@@ -88,33 +86,23 @@ fn results_keep_the_directories_of_their_inputs_and_replace_nothing() {
     std::fs::create_dir_all(project.path("linked")).unwrap();
     std::os::unix::fs::symlink("../in", project.path("linked/2026")).unwrap();
     for dir in ["edited", "linked"] {
-        let (_, error) = project.ends(78, &format!("{results} {dir}"));
-        assert!(error.contains("exists already"), "{error}");
-        assert_eq!(project.path(dir).read_dir().unwrap().count(), 1);
+        let (_, error) = project.ends(1, &format!("{results} {dir}"));
+        assert!(error.contains("blocked"), "{error}");
     }
+    assert_eq!(project.read("edited/top.gz"), "in/TOP");
+    assert!(!project.path("in/day.gz").exists());
 }
 
 #[test]
-fn results_that_collide_or_leave_the_directory_are_refused() {
+fn results_that_collide_are_not_written() {
     let project = Project::new(&[stage("a", "map", &[], r#"echo x > "$out/same""#)]);
     for name in ["in/a", "in/b", "in/same/c"] {
         project.write(name, name);
     }
-    for (input, reason) in [
-        (
-            "in/a in/b",
-            "(from in/a) and result 1 (from in/b) both need out/same",
-        ),
-        ("in/a in/same/c", "both need out/same"),
-        (
-            "in/a in/b --label quorate.input={name}/../../x",
-            "is not below",
-        ),
-    ] {
-        let run = format!("pipeline run p.yaml {input} --local --to out --keep-paths");
-        let (_, error) = project.ends(1, &run);
-        assert!(error.contains(reason), "{error}");
-        assert!(!project.path("out").exists());
+    for inputs in ["in/a in/b", "in/a in/same/c"] {
+        let (_, error) = project.ends(1, &format!("pipeline run p.yaml {inputs} --local --to out"));
+        assert!(error.contains("both need same"), "{error}");
+        assert!(!project.path("out/same").exists());
     }
 }
 
@@ -138,7 +126,7 @@ fn the_run_of_a_watched_file_names_it() {
     let jobs: Value = bench.dev.json(&["jobs", "list", "p--a"]);
     assert_eq!(
         jobs["items"][0]["labels"],
-        json!({"quorate.input": "inbox/sub/x"})
+        json!({"quorate.input": "inbox/sub/x", "quorate.input_root": "inbox"})
     );
 }
 

@@ -1,4 +1,4 @@
-//! Proves that a run continues with corrected commands, and when a run is reused.
+//! Proves that a run continues with corrected commands, and which run a command means.
 
 use super::{Bench, stage, with};
 use crate::support::{Dev, until};
@@ -25,7 +25,7 @@ fn logged(name: &str, from: &[&str], script: &str) -> Value {
 }
 
 #[test]
-fn the_same_command_continues_a_held_run_with_a_corrected_command() {
+fn resume_continues_a_held_run_with_a_corrected_command() {
     let stages = |check: &str| {
         [
             logged("clean", &[], "echo $n > $result"),
@@ -38,13 +38,10 @@ fn the_same_command_continues_a_held_run_with_a_corrected_command() {
     let worker = bench.work(&[]);
     bench.ends(0, &run);
     let held = bench.until_held();
-    // Nothing has changed, so nothing is retried.
-    assert!(bench.ends(0, &run).1.contains("is held"));
-    assert_eq!(bench.until_held()["version"], 1);
 
     bench.write(&stages("true"));
     std::fs::remove_file(bench.dev.path("jobs")).unwrap();
-    let (_, said) = bench.ends(0, &run);
+    let (_, said) = bench.ends(0, &[&run[..], &["--resume"]].concat());
     let kept = "stage check keeps 2 completed jobs from the old command";
     assert!(
         said.contains(kept) && said.contains("retries 1 dead job"),
@@ -58,7 +55,6 @@ fn the_same_command_continues_a_held_run_with_a_corrected_command() {
     let _worker = bench.work(&[]);
     assert_eq!(bench.results(), ["10", "20", "30"]);
     assert_eq!(bench.read("jobs"), "check 2\npack 2\n");
-    assert!(bench.ends(0, &run).1.contains("is completed"));
     assert_eq!(bench.runs(), 1);
     assert_eq!(bench.dev.json(&["pipeline", "get", "p"])["id"], held["id"]);
 }
@@ -91,12 +87,11 @@ fn a_changed_command_that_has_emitted_items_must_be_repeated() {
     // The input 0 emits nothing, and so has no result.
     assert_eq!(bench.results(), ["1", "2"]);
     assert!(!bench.read("jobs").contains("first"));
-    bench.start_run(&["2", "0"]);
     assert_eq!(bench.runs(), 1);
 }
 
 #[test]
-fn a_completed_run_is_reused_until_its_script_changes_and_results_follow_the_last_request() {
+fn the_results_follow_the_last_request_and_the_present_script() {
     let bench = Bench::new(
         Dev::start(),
         &[json!({"name": "tax", "command": ["./tax"]})],
@@ -113,11 +108,11 @@ fn a_completed_run_is_reused_until_its_script_changes_and_results_follow_the_las
     let _worker = bench.work(&[]);
     let result = |input| {
         bench.start_run(&[input]);
-        (bench.results().concat(), bench.runs())
+        bench.results().concat()
     };
-    assert_eq!(result("1"), ("7".into(), 1));
-    assert_eq!(result("2"), ("14".into(), 2));
-    assert_eq!(result("1"), ("7".into(), 2));
+    assert_eq!(result("1"), "7");
+    assert_eq!(result("2"), "14");
+    assert_eq!(result("1"), "7");
     write(19);
-    assert_eq!(result("1"), ("19".into(), 3));
+    assert_eq!(result("1"), "19");
 }

@@ -98,7 +98,6 @@ fn the_same_command_continues_a_run_and_a_dead_job_holds_it_until_a_retry() {
         Vec::from_iter(names.iter().map(|name| format!("{name:?}")))
     );
     until("the command ends", || second.check().is_err());
-    assert!(bench.ends(0, &run).1.contains("is completed"));
     assert_eq!(bench.runs(), 1);
 
     std::fs::write(bench.dev.path("f0"), "changed").unwrap();
@@ -119,11 +118,7 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
             "apply",
             "cycle",
         ),
-        (
-            vec![map("a", &[]), map("b", &[])],
-            "show",
-            "no item can reach it",
-        ),
+        (vec![map("a", &["b"])], "show", "there is no stage b"),
         (
             vec![json!({"name": "a"})],
             "apply",

@@ -8,10 +8,7 @@ const RUN: &str = "pipeline run p.yaml a --local --to out";
 fn project(shell: &str, files: &[&str]) -> Project {
     let project = Project::new(&[]);
     let stage = json!({"name": "s", "shell": shell, "files": files, "job": {"max_attempts": 1}});
-    project.write(
-        "p.yaml",
-        &json!({"edition": 2, "stages": [stage]}).to_string(),
-    );
+    project.write("p.yaml", &json!({"stages": [stage]}).to_string());
     project.write("a", "input");
     project
 }
@@ -48,14 +45,4 @@ fn a_native_program_runs_in_its_own_place() {
     project.ends(0, RUN);
     let own = project.path("bin").canonicalize().unwrap().join("sh");
     assert_eq!(project.read("out/r"), own.to_str().unwrap());
-}
-
-#[test]
-fn a_command_of_edition_1_can_create_a_directory_that_the_project_has_too() {
-    let project = project("", &[]);
-    let command = ["sh", "-ec", "mkdir build; touch build/t.sh; sh build/t.sh"];
-    let stage = json!({"name": "s", "command": command, "job": {"max_attempts": 1}});
-    project.write("p.yaml", &json!({"stages": [stage]}).to_string());
-    project.write("build/t.sh", "exit 1");
-    project.ends(0, RUN);
 }

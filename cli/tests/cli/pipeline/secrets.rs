@@ -20,14 +20,10 @@ fn run(project: &Project, line: &str, token: Option<&str>) -> (Option<i32>, Stri
     (output.status.code(), printed)
 }
 
-fn project(edition: Option<u32>, script: &str) -> Project {
+fn project(script: &str) -> Project {
     let project = Project::new(&[]);
     let stage = json!({"name": "a", "command": ["sh", "-c", script], "job": {"max_attempts": 1}});
-    let mut file = json!({"stages": [stage]});
-    if let Some(edition) = edition {
-        file["edition"] = edition.into();
-    }
-    project.write("p.yaml", &file.to_string());
+    project.define(&[stage]);
     project
 }
 
@@ -43,15 +39,12 @@ fn contents(path: &Path) -> String {
 
 #[test]
 fn a_new_value_repeats_no_job() {
-    // In edition 1, only the key of the run prevents that.
-    for edition in [None, Some(2)] {
-        let project = project(edition, r#"printf %s "$TOKEN" >> "$DIR/ran""#);
-        let also_in_env = format!("{RUN} --env TOKEN");
-        for (line, token) in [(RUN, FIRST), (RUN, "second"), (&also_in_env, "third")] {
-            let (code, printed) = run(&project, line, Some(token));
-            assert_eq!(code, Some(0), "{printed}");
-            assert_eq!(project.read("ran"), FIRST.repeat(2));
-        }
+    let project = project(r#"printf %s "$TOKEN" >> "$DIR/ran""#);
+    let also_in_env = format!("{RUN} --env TOKEN");
+    for (line, token) in [(RUN, FIRST), (RUN, "second"), (&also_in_env, "third")] {
+        let (code, printed) = run(&project, line, Some(token));
+        assert_eq!(code, Some(0), "{printed}");
+        assert_eq!(project.read("ran"), FIRST.repeat(2));
     }
 }
 
@@ -63,7 +56,7 @@ fn the_value_is_neither_stored_nor_printed() {
         printf first- ; sleep 0.1; echo between >&2; sleep 0.1; printf token
         test "$(cat "$WORK_ITEM_FILE")" = 1 && exit 0
         printf 'denied: first\033[0m-token\n' >&2; exit 1"#;
-    let project = project(Some(2), script);
+    let project = project(script);
     let (code, printed) = run(&project, RUN, Some(FIRST));
     assert_eq!(code, Some(1), "{printed}");
     assert!(printed.contains("denied: ***"), "{printed}");
@@ -77,7 +70,7 @@ fn the_value_is_neither_stored_nor_printed() {
 
 #[test]
 fn a_secret_without_a_value_is_refused_by_each_command() {
-    let project = project(Some(2), "true");
+    let project = project("true");
     for command in [
         "pipeline run p.yaml 1 --local --secret NAME",
         "pipeline work p.yaml --servers http://127.0.0.1:1 --secret NAME",

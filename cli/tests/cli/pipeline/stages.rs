@@ -88,8 +88,8 @@ fn each_building_block_works_with_three_lines_of_shell() {
         );
     }
     bench.ends(0, &["pipeline", "results", "p", "--to", "out"]);
-    assert_eq!(bench.read("out/000001-result.json"), "21212");
-    let manifest = bench.read("out/000000-manifest.jsonl");
+    assert_eq!(bench.read("out/result.json"), "21212");
+    let manifest = bench.read("out/manifest.jsonl");
     let first: Value = serde_json::from_str(manifest.lines().next().unwrap()).unwrap();
     assert_eq!(
         (&first["payload"], &first["labels"]),

@@ -18,10 +18,10 @@ pub(super) fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
     })?;
     let text = fs::read_to_string(manifest).map_err(cannot("read", manifest))?;
     let (mut summary, parts) = read_manifest(&text)?;
-    let items = contract.items()?;
-    join::join(tools, &summary.plan, &summary.recipe, &parts, &items)?;
+    let results = contract.results()?;
+    join::join(tools, &summary.plan, &summary.recipe, &parts, &results)?;
     summary.join = Some(contract.job.clone());
-    write_json(&items.join(SUMMARY_FILE), &summary)
+    write_json(&results.join(SUMMARY_FILE), &summary)
 }
 
 /// One line of the manifest: the outputs of one job that encoded.

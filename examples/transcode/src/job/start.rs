@@ -112,9 +112,12 @@ async fn define(queue: &Queue, name: &str, queue_name: &str) -> anyhow::Result<(
 /// Returns the pipeline for runs of one film in this queue.
 pub(crate) fn definition(queue: &str) -> anyhow::Result<PipelineSpec> {
     let mut spec = PipelineSpec::from_toml(include_str!("../../pipeline.toml"))?;
+    // The transcoder recognizes finished films itself. Without an edition, workers compute no keys for the cache.
+    spec.edition = None;
     for stage in &mut spec.stages {
+        stage.cache = None;
         stage.queue = Some(queue.parse()?);
-        // A cluster below machine level 3 would reject this.
+        // A run has only one film.
         stage.by = None;
     }
     Ok(spec)
@@ -134,6 +137,15 @@ fn key(content: &str, place: &[u8], settings: &Settings) -> anyhow::Result<Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn neither_the_stored_pipeline_nor_its_file_has_a_cache() {
+        let mut stored = definition("films").unwrap();
+        stored.check(&"films".parse().unwrap()).unwrap();
+        assert_eq!(stored.edition, None);
+        let file = PipelineSpec::from_toml(include_str!("../../pipeline.toml")).unwrap();
+        assert!(file.stages.iter().all(|stage| stage.cache == Some(false)));
+    }
 
     #[test]
     fn the_key_names_content_place_and_settings() {

@@ -43,7 +43,7 @@ impl KeyedJob {
         format!("{}.{}", self.key.item, self.key.recipe)
     }
 
-    /// Fetches the declared files if necessary, and returns the variables of edition 2. `input` is the only file of the job.
+    /// Fetches the declared files if necessary, and returns the variables of the stage. `input` is the only file of the job.
     pub(in crate::agent) async fn prepare(
         &self,
         workspace: &Workspace,
@@ -126,7 +126,7 @@ impl KeyedJob {
     }
 }
 
-/// Returns the variables of edition 2 for the parameters and the input of a job.
+/// Returns the variables for the parameters and the input of a job.
 pub(in crate::agent) fn item_variables(
     params: &BTreeMap<String, String>,
     lease: &Lease,

@@ -30,7 +30,7 @@ impl Layout<'_> {
                 return format!("{attempt}{TREE}/{number}/{path}");
             }
             Self::Flat(Some((stage, warning))) if path.contains('/') => warning.call_once(|| {
-                tracing::warn!(%stage, path, "the directories of an output are flattened; write edition = 2 at the top of the pipeline file to keep them");
+                tracing::warn!(%stage, path, "the directories of an output are flattened, because the stored pipeline has no edition; store it from a file, or set its edition to 2");
             }),
             _ => {}
         }
@@ -38,7 +38,7 @@ impl Layout<'_> {
     }
 }
 
-/// Whether a file of edition 1 comes from a subdirectory of an output or an item, which its readers do not receive.
+/// Whether a file of a pipeline without an edition comes from a subdirectory of an output or an item, which its readers do not receive.
 pub fn is_flattened(file: &Blob) -> bool {
     let own = file.uri.strip_prefix(OWN).unwrap_or_default();
     match Vec::from_iter(own.split('/'))[..] {

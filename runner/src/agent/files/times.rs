@@ -58,7 +58,7 @@ impl InputTimes {
                 let time = time.and_then(|(_, text)| input_time::parse(text));
                 time.map(FileTime::Exactly).ok_or_else(|| {
                     Failure::dead(format!(
-                        "the stage has keep_times, but the item has no valid label {}; start the run with version 0.1.3 or later",
+                        "the stage has keep_times, but the item has no valid label {}; start the run with `quorate pipeline run`",
                         Item::INPUT_TIME
                     ))
                 })

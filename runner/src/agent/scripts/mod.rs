@@ -30,7 +30,7 @@ const EXTENSIONS: &[&str] = &[
 ];
 /// The programs that `PATH` finds here do not count, so that an update of the system keeps the cache.
 const SYSTEM_DIRS: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
-/// Maximum size of a script that edition 1 copies for each attempt.
+/// Maximum size of a script that is copied for each attempt of a pipeline without an edition.
 const COPIED_BYTES_MAX: u64 = 16 << 20;
 
 /// How a command refers to a script.
@@ -203,8 +203,8 @@ impl Scripts {
         ))
     }
 
-    /// Returns the scripts that the directory of an attempt needs. Edition 1 has only those that the keys of its runs cover. Its shell
-    /// text gets no directory, because it may create one with that name.
+    /// Returns the scripts that the directory of an attempt needs. A stored pipeline without an edition has only those with a slash. Its
+    /// shell text gets no directory, because it may create one with that name.
     pub(super) async fn to_place(&self, is_edition_2: bool) -> Vec<Script> {
         let relative = self.candidates.iter().filter(|it| {
             let is_plain =
@@ -227,7 +227,7 @@ impl Scripts {
     }
 }
 
-pub(crate) fn has_extension(word: impl AsRef<Path>) -> bool {
+fn has_extension(word: impl AsRef<Path>) -> bool {
     let extension = word.as_ref().extension().unwrap_or_default();
     EXTENSIONS
         .iter()
@@ -274,7 +274,7 @@ fn expand(word: &str, env: &[(OsString, OsString)]) -> Option<PathBuf> {
     Some(PathBuf::from(path)).filter(|path| path.is_absolute())
 }
 
-/// Returns the scripts of a stage as the cache counts them in edition 2. `dir` is the directory of the pipeline file, and may be
+/// Returns the scripts of a stage as the cache counts them. `dir` is the directory of the pipeline file, and may be
 /// empty. `env` is [`Config::env`](super::Config::env). The order does not depend on `dir`.
 pub fn script_paths(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> Vec<PathBuf> {
     let (found, mut seen) = (Scripts::of_stage(stage, dir, env).find(), BTreeSet::new());

@@ -79,7 +79,7 @@ impl Secrets {
     }
 
     /// Returns the names and values, for the environment of a command.
-    pub(super) fn variables(&self) -> Vec<(OsString, OsString)> {
+    pub fn variables(&self) -> Vec<(OsString, OsString)> {
         self.0.clone().into_iter().collect()
     }
 

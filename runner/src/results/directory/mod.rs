@@ -1,4 +1,4 @@
-//! Keeps the directory of `--to` up to date, in edition 2.
+//! Keeps the directory of `--to` up to date.
 //!
 //! A hidden [`record`] has a *claim* for each file that the pipeline has written: its input and its hash. Only a file that matches a
 //! claim is replaced or removed. An update adds the new claims to the old ones before it changes a file, and drops the old ones at
@@ -17,7 +17,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-use super::{Completeness, InputFiles, Prune, Removals, RunResults, WrittenFile};
+use super::{Completeness, InputFiles, Prune, Removals, RunResults, WrittenFile, warnings};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::event::Events;
@@ -94,11 +94,10 @@ impl Directory<'_> {
         let _lock = disk::lock(self.path, self.events).await?;
         let mut record = self.read_record(Some(run))?;
         let (scope, origins) = self.scope(&mut record, run)?;
-        let wanted = names::wanted(&run.items, &run.files, &origins, &scope);
+        let wanted = names::wanted(run, &origins, &scope);
         if record.files.is_empty() {
-            // The pipeline may have written here before it had an edition.
-            let own = BTreeSet::from_iter(wanted.iter().map(|it| Path::new(&it.path)));
-            crate::results::warnings::of_other_runs(self.path, &own, false, self.events);
+            let own = wanted.iter().map(|file| file.path.as_str()).collect();
+            warnings::of_unrecorded(self.path, &own, self.events);
         }
         if self.inputs.is_some() || record.owner.is_none() {
             record.owner = self.owner()?.or(record.owner);
@@ -115,7 +114,7 @@ impl Directory<'_> {
         let mut record = self.read_record(Some(run))?;
         let (mut scope, origins) = self.scope(&mut record, run)?;
         scope.completeness = Completeness::Unfinished;
-        let mut wanted = names::wanted(&run.items, &run.files, &origins, &scope);
+        let mut wanted = names::wanted(run, &origins, &scope);
         wanted.retain(|file| file.input != NO_INPUT && matches!(file.content, Content::File(_)));
         for file in &wanted {
             let mut claims = record.files.get(&file.path).into_iter().flatten();
@@ -135,7 +134,7 @@ impl Directory<'_> {
     pub(super) async fn removals(&self, run: &RunResults) -> Result<Removals> {
         let mut record = self.read_record(None)?;
         let (scope, origins) = self.scope(&mut record, run)?;
-        let mut wanted = names::wanted(&run.items, &run.files, &origins, &scope);
+        let mut wanted = names::wanted(run, &origins, &scope);
         for file in &mut wanted {
             file.sha256 = known_hash(file.content).unwrap_or_default();
         }

@@ -3,9 +3,9 @@
 use super::record::{Maker, NO_INPUT};
 use super::scope::Scope;
 use crate::agent::ResultItem;
+use crate::results::RunResults;
 use crate::results::download::{self, Content};
 use crate::results::download::{payload_name, payload_of};
-use quorate_work_queue::files::Blob;
 use quorate_work_queue::pipelines::PipelineSpec;
 use quorate_work_queue::queues::Name;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,14 +58,13 @@ pub(super) fn combined_stages(spec: &PipelineSpec) -> BTreeSet<&Name> {
 
 /// Names the payload and the files of each item.
 pub(super) fn wanted<'a>(
-    items: &'a [ResultItem],
-    files: &'a [Vec<Blob>],
+    run: &'a RunResults,
     origins: &'a [Origin],
     scope: &Scope,
 ) -> Vec<ResultFile<'a>> {
     let mut wanted = Vec::new();
     for (index, ((ResultItem { stage, item, .. }, files), origin)) in
-        (0..).zip(items.iter().zip(files).zip(origins))
+        (0..).zip(run.items.iter().zip(&run.files).zip(origins))
     {
         let suffix = payload_name(item);
         let whole = (suffix.to_owned(), &item.payload[..]);
@@ -91,11 +90,27 @@ pub(super) fn wanted<'a>(
         }));
     }
     number_payloads(&mut wanted);
+    if !run.spec.is_edition_2() {
+        index_equal_paths(&mut wanted);
+    }
     wanted
 }
 
 fn start_of_name(path: &str) -> usize {
     path.rfind('/').map_or(0, |slash| slash + 1)
+}
+
+/// Adds the index of its result to each file whose path another one has too. The commands of a stored pipeline without an
+/// edition rely on that.
+fn index_equal_paths(wanted: &mut [ResultFile<'_>]) {
+    let mut uses = BTreeMap::<String, usize>::new();
+    for file in wanted.iter() {
+        *uses.entry(file.path.clone()).or_default() += 1;
+    }
+    for file in wanted.iter_mut().filter(|file| uses[&file.path] > 1) {
+        let start = start_of_name(&file.path);
+        file.path.insert_str(start, &format!("{:06}-", file.index));
+    }
 }
 
 /// Numbers the payloads of one input that have the same name, such as emitted lines. No command can choose their names.
