@@ -1,7 +1,8 @@
 //! Proves that a copy of the database leaves the files of its original alone, and tests `quorate store`.
 
 use super::{
-    config, connect, eventually, payloads, start, status, url, wait_for_payloads, wait_for_status,
+    config, connect, eventually, payloads, start, status, url, wait_for_hint, wait_for_payloads,
+    wait_for_status,
 };
 use quorate_core::node::backup::{self, Schedule};
 use quorate_store_tests::Server as _;
@@ -141,6 +142,7 @@ async fn a_copy_gets_its_own_id(original: &Original, url: &str) {
     follower.enqueue("q", &2).await.unwrap();
     for node in [&owner, &follower] {
         wait_for_status(node, |it| it.ready && it.reason.contains("store declare")).await;
+        wait_for_hint(node, "copied_store").await;
         let error = Box::pin(node.collect_blobs(false)).await.unwrap_err();
         assert_eq!(error.code, Code::Forbidden, "{error}");
         assert!(error.detail.contains("store declare"), "{error}");

@@ -1,7 +1,8 @@
 //! Proves that the SQL function `enqueue` adds a job if and only if its transaction commits, and keeps the rows that the queue rejects.
 
 use super::{
-    config, connect, jobs, payloads, start, wait_for_payloads, wait_for_rows, wait_for_status,
+    config, connect, jobs, payloads, start, wait_for_hint, wait_for_payloads, wait_for_rows,
+    wait_for_status,
 };
 use quorate_store_tests::Server as _;
 use quorate_store_tests::postgres::{PASSWORD, Postgres};
@@ -203,6 +204,7 @@ async fn rejected_rows_wait_for_an_operator(setup: &Setup) {
     }
     let text = "rejected rows of enqueue() in the database: 5";
     wait_for_status(node, |it| it.ready && it.reason.contains(text)).await;
+    wait_for_hint(node, "rejected_rows").await;
 
     // The operator corrects one row, and deletes the others.
     let repair = "UPDATE quorate.rejected SET queue = 'q', due_at = now() WHERE queue = 'Not a name'; \

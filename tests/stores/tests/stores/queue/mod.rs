@@ -89,6 +89,17 @@ async fn wait_for_status(node: &Queue, is_wanted: impl Fn(&ClusterInfo) -> bool)
     .await
 }
 
+/// Waits until the description of the cluster by this node leads to the hint of this kind.
+async fn wait_for_hint(node: &Queue, kind: &str) {
+    eventually(async || {
+        let cluster = node.administration().unwrap().describe().await.unwrap();
+        let hints = quorate_core::runtime::cluster::usage_hints(&cluster);
+        let found = hints.iter().find(|hint| hint.kind == kind);
+        found.map(drop).ok_or_else(|| format!("{cluster:?}"))
+    })
+    .await;
+}
+
 async fn wait_for_rows(server: &Postgres, query: &str, expected: &str) {
     eventually(async || match server.sql(query).await {
         rows if rows == expected => Ok(()),
