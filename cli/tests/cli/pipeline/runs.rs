@@ -98,13 +98,14 @@ fn the_same_command_continues_a_run_and_a_dead_job_holds_it_until_a_retry() {
         Vec::from_iter(names.iter().map(|name| format!("{name:?}")))
     );
     until("the command ends", || second.check().is_err());
-    assert_eq!(bench.runs(), 1);
+    // A second run has checked the results of the continued one against the cache.
+    assert_eq!(bench.runs(), 2);
 
     std::fs::write(bench.dev.path("f0"), "changed").unwrap();
     bench.ends(0, &run);
     assert_eq!(
         (bench.runs(), bench.results().pop().unwrap()),
-        (2, "\"changed\"".to_owned())
+        (3, "\"changed\"".to_owned())
     );
 }
 
