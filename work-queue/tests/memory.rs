@@ -7,6 +7,7 @@ use axum::body::Body;
 use http_body_util::BodyExt as _;
 use quorate_core::machine::{ApplyContext, StateMachine};
 use quorate_core::node::Config;
+use quorate_core::runtime::ProcessRole;
 use quorate_core::types::{FencingToken, LogTime, Name, Principal};
 use quorate_work_queue::api::Api;
 use quorate_work_queue::machine::{Command, NewJob, QueueStateMachine};
@@ -16,18 +17,26 @@ use serde_json::{Value, json};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use std::alloc::System;
 use std::sync::Arc;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Held by the test that measures.
-static TURN: Mutex<()> = Mutex::const_new(());
-
 /// The number of jobs over which allocations are averaged.
 const SAMPLE: usize = 512;
+
+/// What the allocator of the C library adds to an allocation, in bytes.
+const ALLOCATION_OVERHEAD: usize = 16;
+
+/// This is the only test of its program, because the allocator also counts the threads of other tests.
+#[test]
+fn jobs_and_queues_stay_within_their_memory() {
+    a_ready_job_costs_little_besides_its_payload();
+    a_queue_needs_no_more_memory_than_is_counted();
+    the_allocations_of_a_job_do_not_grow();
+}
 
 /// Fails if the work needs more allocations or bytes for each job than `limits`.
 async fn check_allocations(what: &str, limits: (usize, usize), work: impl Future<Output = ()>) {
@@ -42,17 +51,16 @@ async fn check_allocations(what: &str, limits: (usize, usize), work: impl Future
     );
 }
 
-/// The limits are at most 5 % above the measured figures. In paused time, the replica and its log run on this thread, so that the
-/// batches are the same in each run. Lower a limit when a change saves allocations.
-#[tokio::test(start_paused = true)]
+/// In paused time, the replica and its log run on this thread, so that the load of the host does not change the batches. Random IDs
+/// and hash seeds still move the figures by about 1 %, so the limits are 5 % above them. Lower a limit when a change saves allocations.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn the_allocations_of_a_job_do_not_grow() {
-    let _turn = TURN.lock().await;
     let node = Arc::new(QueueNode::start(Config::in_memory()).await.unwrap());
     let queue = Queue::from_service(node.clone());
     let payload = "x".repeat(254);
     queue.enqueue("first", &payload).await.unwrap();
 
-    check_allocations("Producer", (5, 3_100), async {
+    check_allocations("Producer", (5, 2_600), async {
         let producer = queue.producer("rust").unwrap();
         for _ in 0..SAMPLE / 64 {
             for _ in 0..64 {
@@ -62,7 +70,7 @@ async fn the_allocations_of_a_job_do_not_grow() {
         }
     })
     .await;
-    check_allocations("Worker", (19, 5_700), async {
+    check_allocations("Worker", (19, 5_950), async {
         let done = Arc::new(Semaphore::new(0));
         let count = Arc::clone(&done);
         let worker = Worker::new(&queue, "rust").slots(64);
@@ -78,7 +86,7 @@ async fn the_allocations_of_a_job_do_not_grow() {
     })
     .await;
 
-    let api = Api::new(node, "serve", "0", CancellationToken::new());
+    let api = Api::new(node, ProcessRole::Serve, "0", CancellationToken::new());
     let router = api.router().unwrap();
     let post = async |path: &str, body: &Value| {
         let request = http::Request::post(path).header("content-type", "application/json");
@@ -88,14 +96,14 @@ async fn the_allocations_of_a_job_do_not_grow() {
         let body = response.into_body().collect().await.unwrap().to_bytes();
         serde_json::from_slice::<Value>(&body).unwrap()
     };
-    check_allocations("REST enqueue", (80, 18_000), async {
+    check_allocations("REST enqueue", (74, 17_700), async {
         let job = json!({ "payload": payload });
         for _ in 0..SAMPLE {
             post("/v1/queues/rest/jobs", &job).await;
         }
     })
     .await;
-    check_allocations("REST lease and complete", (175, 31_600), async {
+    check_allocations("REST lease and complete", (166, 33_000), async {
         let mut request = json!({ "worker": "w" });
         for _ in 0..SAMPLE {
             let mut leased = post("/v1/queues/rest/leases", &request).await;
@@ -107,12 +115,13 @@ async fn the_allocations_of_a_job_do_not_grow() {
     .await;
 }
 
-/// Returns the resident set size of this process, in bytes.
-fn resident() -> usize {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:"));
-    let kib = line.unwrap().split_whitespace().nth(1).unwrap();
-    kib.parse::<usize>().unwrap() * 1024
+/// Returns the memory that was allocated in the region and is still in use, in bytes. Unlike the resident set, it does not depend on
+/// the size of the host's pages, or on its swapping.
+fn retained(region: &Region<'_, System>) -> usize {
+    let change = region.change();
+    let allocated = change.bytes_allocated + change.allocations * ALLOCATION_OVERHEAD;
+    let freed = change.bytes_deallocated + change.deallocations * ALLOCATION_OVERHEAD;
+    allocated - freed
 }
 
 /// Returns a state machine with jobs that were added to this number of queues in turn, and the memory of each job in bytes.
@@ -138,18 +147,15 @@ fn backlog(queues: usize, jobs_per_command: usize) -> (QueueStateMachine, usize)
             events.clear();
         }
     };
-    // Warms up the allocator and the vectors of this test.
+    // The first jobs allocate what all of them share.
     enqueue(&mut machine, 10_000);
-    let before = resident();
+    let region = Region::new(ALLOCATOR);
     enqueue(&mut machine, JOBS);
-    (machine, (resident() - before) / JOBS)
+    (machine, retained(&region) / JOBS)
 }
 
-#[test]
 fn a_ready_job_costs_little_besides_its_payload() {
-    let _turn = TURN.blocking_lock();
-    // The second backlog must not reuse the memory of the first.
-    let (_first, dense) = backlog(1, 1_000);
+    let (_, dense) = backlog(1, 1_000);
     assert!(dense <= 100, "{dense} bytes for each job");
     // In the worst case, no two jobs share a page. They must still fit into what counts toward the memory limit.
     let (machine, sparse) = backlog(100, 1);
@@ -161,10 +167,8 @@ fn a_ready_job_costs_little_besides_its_payload() {
 }
 
 /// A replica that has both led and followed has two sets of statistics for each queue.
-#[test]
 fn a_queue_needs_no_more_memory_than_is_counted() {
     const QUEUES: usize = 1_000;
-    let _turn = TURN.blocking_lock();
     let mut machine = QueueStateMachine::new();
     let (mut token, principal) = (FencingToken(1 << 50), Principal::anonymous());
     let mut enqueue = |machine: &mut QueueStateMachine, queue: &str| {
@@ -189,8 +193,7 @@ fn a_queue_needs_no_more_memory_than_is_counted() {
             enqueue(&mut machine, &format!("q{number}"));
         }
     }
-    let change = region.change();
-    let used = (change.bytes_allocated - change.bytes_deallocated) / QUEUES;
+    let used = retained(&region) / QUEUES;
     let counted = machine.memory_bytes() as usize / QUEUES;
     assert!(
         used <= counted,
