@@ -200,13 +200,16 @@ fn only_resume_keeps_the_jobs_of_an_old_run_whose_command_has_changed() {
 }
 
 #[test]
-fn from_repeats_a_changed_stage_of_an_old_run_and_keeps_the_earlier_ones() {
+fn from_continues_an_old_run_if_only_the_repeated_stages_have_changed() {
     let project = killed();
     change_command(&project);
     run(&project, 1, &INPUTS, "--env TO=A-Z --from all");
-    let (calls, _) = run(&project, 0, &INPUTS, "--env TO=A-Z --from upper");
-    assert_eq!(calls, "all completed dead interrupted waiting");
-    assert!(project.read("out/words").starts_with("COMPLETED!\n"));
+
+    let project = killed();
+    let changed = project.read("words.toml").replace("echo all", "echo again");
+    project.write("words.toml", &changed);
+    let (calls, _) = run(&project, 0, &INPUTS, "--env TO=A-Z --from all");
+    assert_eq!(calls, "again dead interrupted waiting");
 }
 
 #[test]
