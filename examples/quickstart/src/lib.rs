@@ -1,6 +1,6 @@
 //! Short examples, one file for each task. Most use a [`Queue`], which is the same over the network
-//! ([`Queue::connect`]), in this process ([`Queue::embedded`]), and in memory ([`Queue::in_memory`]). [`lead`] does
-//! something in one of many processes, and [`scatter`] queries the shards of a service.
+//! ([`Queue::connect`]), in this process ([`Queue::embedded`]), and in memory ([`Queue::in_memory`]). [`lead()`] does
+//! something in one of many processes, and [`scatter()`] queries the shards of a service.
 
 #![allow(clippy::print_stderr, reason = "examples of commands")]
 

@@ -185,11 +185,17 @@ impl ValidatedRun {
         let store = self.open_store(runner).await?;
         let definition = self.hashed_definition().await?;
         let known = runner.queue.pipeline(definition.name.as_str(), None).await;
+        let had_no_cache = known.as_ref().is_ok_and(|known| !known.spec.is_edition_2());
         let is_new = known.is_err_and(|error| error.code == Code::NotFound);
         if !is_new
             && let Some(started) = Box::pin(self.continue_old_run(runner, store.as_ref())).await?
         {
             return Ok(started);
+        }
+        if had_no_cache && self.spec.is_edition_2() {
+            let name = &definition.name;
+            let text = format!("pipeline {name} has had no cache so far, so all jobs run");
+            request.events.notice(text);
         }
 
         let content = self.hashed(self.content.clone(), Some(runner)).await?;
@@ -312,6 +318,12 @@ impl ValidatedRun {
     /// Predicts the jobs of each stage, and the files that the run removes. Without a runner, nothing is cached.
     pub(crate) async fn forecast(&self, runner: Option<&Runner>) -> Result<DryRun> {
         let request = &self.request;
+        let name = request.definition.name.as_str();
+        if let Some(runner) = runner
+            && runner.queue.pipeline(name, None).await.is_ok()
+        {
+            self.check_no_old_run(&runner.queue).await?;
+        }
         let spec = self.hashed_spec().await?;
         let content = self.hashed(self.content.clone(), runner).await?;
         let store = match runner {

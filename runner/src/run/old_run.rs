@@ -11,6 +11,7 @@ use crate::choice::known::cancel_hint;
 use crate::choice::{has_lost_files, retry, visible_runs};
 use crate::definition::without_edition;
 use crate::error::{Error, Result};
+use crate::event::Event;
 use crate::hashes::{key, short_hash};
 use crate::runner::Runner;
 use quorate_core::error::Hint;
@@ -69,8 +70,9 @@ impl ValidatedRun {
                 if view.state == RunState::Held {
                     run.retry().await?;
                 }
-                let text = format!("run {id} continues, with the rules of edition 1");
-                request.events.notice(text);
+                let text =
+                    format!("run {id} continues with the rules of the version that has started it");
+                request.events.send(Event::notice(text).with_hint(cancel));
             }
         }
         Ok(Some(StartedRun {
@@ -86,6 +88,19 @@ impl ValidatedRun {
             trust: Trust::Nothing,
             is_successor: false,
         }))
+    }
+
+    /// Refuses a dry run if the request would continue such a run, because a forecast counts only what the cache has.
+    pub(super) async fn check_no_old_run(&self, queue: &Queue) -> Result<()> {
+        let Some((run, _)) = self.find_old_run(queue).await? else {
+            return Ok(());
+        };
+        let problem = format!(
+            "run {} has this input and no cache, so a dry run cannot count its jobs",
+            run.id
+        );
+        let complete = Hint::new("omit --dry-run to complete that run");
+        Err(Error::refused(problem).with_hint(complete))
     }
 
     /// Returns the newest such run with the input of the request, and its definition. With a key, a completed one counts too.

@@ -347,4 +347,3 @@ pub(crate) fn without_position(error: &str) -> &str {
         .split_once(" at line ")
         .map_or(error, |(problem, _)| problem)
 }
-

@@ -145,10 +145,9 @@ fn an_old_run_continues_and_the_files_of_its_old_directory_stay() {
         REMAINING_CALLS
     );
     // The next run has the present rules.
-    assert_eq!(
-        run(&project, 0, &INPUTS, "--env TO=A-Z --prune").0,
-        ALL_CALLS
-    );
+    let (calls, messages) = run(&project, 0, &INPUTS, "--env TO=A-Z --prune");
+    assert_eq!(calls, ALL_CALLS);
+    assert!(messages.contains("has had no cache so far"), "{messages}");
     assert_eq!(
         project.read("out/words"),
         "COMPLETED\nDEAD\nINTERRUPTED\nWAITING\n"
@@ -157,8 +156,13 @@ fn an_old_run_continues_and_the_files_of_its_old_directory_stay() {
 }
 
 #[test]
-fn an_old_run_is_neither_continued_nor_cancelled_if_its_command_its_variables_or_a_program_has_changed()
- {
+fn a_dry_run_does_not_count_the_completed_jobs_of_an_old_run_as_new() {
+    let (_, messages) = run(&killed(), 1, &INPUTS, "--env TO=A-Z --dry-run");
+    assert!(messages.contains("omit --dry-run"), "{messages}");
+}
+
+#[test]
+fn an_old_run_is_neither_continued_nor_cancelled_if_its_work_has_changed() {
     let add_program: fn(&Project) = |project| {
         project.write("bin/tr", "#!/bin/sh\nPATH=/usr/bin:/bin exec tr \"$@\"\n");
         fs::set_permissions(project.path("bin/tr"), Permissions::from_mode(0o755)).unwrap();

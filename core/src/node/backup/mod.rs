@@ -1,7 +1,7 @@
 //! Backups, and new clusters that start from a backup or from the data directory of a surviving node.
 //!
 //! [`ClusterService::backup`](crate::service::ClusterService::backup) takes a backup, and [`save`] writes it to a file.
-//! [`verify`], [`restore`] and [`Survivor`] work on files, without a cluster. They block. Like a node, they hold the
+//! [`verify`], [`restore()`] and [`Survivor`] work on files, without a cluster. They block. Like a node, they hold the
 //! rows of the state in memory, but not its payloads.
 
 mod bucket;
