@@ -19,7 +19,9 @@ import subprocess
 import sys
 import tarfile
 import tomllib
+from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 CARGO = os.environ.get("CARGO", "cargo").split()
@@ -32,13 +34,20 @@ PROGRAM_SECONDS_MAX = 120
 # The archives leave out the integration tests, and a project without a replica does not use the patch for raft.
 EXPECTED_WARNINGS = "spurious network|ignoring test `|[Pp]atch `protobuf-build "
 
-failures = []
+# A package in the output of `cargo metadata`.
+Crate = dict[str, Any]
+
+failures: list[str] = []
 
 
-def cargo(*args, cwd=ROOT, timeout=None, keep_going=True, env=None):
+def cargo(
+    *args: str, cwd: Path = ROOT, timeout: int | None = None, keep_going: bool = True, env: dict[str, str] | None = None
+) -> str:
     command = [*CARGO, "--color=never", *args]
-    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=timeout, env=os.environ | (env or {}))
-    if done.returncode or re.search(rf"^warning(?!: (?:{EXPECTED_WARNINGS}))", done.stderr, re.M):
+    done = subprocess.run(
+        command, check=False, cwd=cwd, capture_output=True, text=True, timeout=timeout, env=os.environ | (env or {})
+    )
+    if done.returncode or re.search(rf"^warning(?!: (?:{EXPECTED_WARNINGS}))", done.stderr, re.MULTILINE):
         print(done.stdout, done.stderr, sep="", flush=True)
         failures.append(f"failed in {cwd}: {' '.join(command)}")
         if not keep_going:
@@ -60,50 +69,50 @@ os.environ.update(CARGO_TARGET_DIR=str(TARGET), CARGO_INCREMENTAL="0", CARGO_PRO
 os.environ["PROTOC"] = "/nonexistent"
 
 
-def public_features(crate):
-    return crate["features"].keys() - INTERNAL - {"default"}
+def public_features(crate: Crate) -> set[str]:
+    return set(crate["features"]) - INTERNAL - {"default"}
 
 
-def implied(crate, features):
+def implied(crate: Crate, features: Iterable[str]) -> set[str]:
     """Returns these features and all others of the crate that they enable."""
-    own = crate["features"].keys() & features
+    own = set(features).intersection(crate["features"])
     return own.union(*(implied(crate, crate["features"][feature]) for feature in own))
 
 
-def docs_features(crate):
+def docs_features(crate: Crate) -> list[str]:
     return crate["metadata"]["docs"]["rs"]["features"] if crate["features"] else []
 
 
-def write(directory, files):
+def write(directory: Path, files: dict[str, bytes]) -> None:
     """Replaces the files in a directory. Those that do not change keep their times, so that Cargo reuses its work."""
-    files = {directory / name: content for name, content in files.items()}
+    contents = {directory / name: content for name, content in files.items()}
     for path in directory.rglob("*"):
-        if path.is_file() and path not in files:
+        if path.is_file() and path not in contents:
             path.unlink()
-    for path, content in files.items():
+    for path, content in contents.items():
         if not path.exists() or path.read_bytes() != content:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
 
 
-def patches(names, lines=""):
+def patches(names: Iterable[str], lines: str = "") -> str:
     """Replaces these crates and their dependencies in Quorate with the unpacked archives. Cargo warns about an unused patch, so an
     optional dependency counts only if the Cargo lines enable it. Returns the lines of `[patch.crates-io]`."""
     names = list(names)
     for name in names:
         crate = PUBLISHED[name]
-        line = "".join(re.findall(rf"^{name} =.*", lines, re.M))
+        line = "".join(re.findall(rf"^{name} =.*", lines, re.MULTILINE))
         chosen = implied(crate, {"default", *re.findall(r'"([\w-]+)"', line)})
         enabled = {item for feature in chosen for item in crate["features"][feature]}
-        needed = [it for it in crate["dependencies"] if it["kind"] != "dev"]
-        used = {it["name"] for it in needed if not it["optional"] or f"dep:{it['name']}" in enabled}
+        needed = [other for other in crate["dependencies"] if other["kind"] != "dev"]
+        used = {other["name"] for other in needed if not other["optional"] or f"dep:{other['name']}" in enabled}
         names += used & PUBLISHED.keys() - set(names)
     return "".join(f"{name}.path = '{UNPACKED / name}'\n" for name in names)
 
 
 def with_archives(lines: str) -> str:
     """Returns the Cargo lines of a page with the archives instead of the repository. They have the patch for raft only if the page has it."""
-    used = [crate for crate in PUBLISHED if re.search(rf"^{crate} =", lines, re.M)]
+    used = [crate for crate in PUBLISHED if re.search(rf"^{crate} =", lines, re.MULTILINE)]
     lines = lines.replace(f'protobuf-build = {{ git = "{REPOSITORY}" }}\n', RAFT_PATCH)
     lines = lines.replace(f'git = "{REPOSITORY}"', 'version = "*"')
     table = "[patch.crates-io]\n"
@@ -113,7 +122,7 @@ def with_archives(lines: str) -> str:
 
 def code_blocks(page: Path, language: str) -> list[tuple[str, str]]:
     """Returns the flags and the text of each block of a Markdown file in this language."""
-    return re.findall(rf"^```{language}(.*?)\n(.*?)^```", page.read_text(), re.M | re.S)
+    return re.findall(rf"^```{language}(.*?)\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL)
 
 
 def examples(name: str) -> tuple[str, list[tuple[str, str]]]:
@@ -137,8 +146,8 @@ def selected_part(count: int) -> slice:
     return slice(count * (part - 1) // parts, count * part // parts)
 
 
-def features(crates):
-    combinations = []
+def features(crates: list[Crate]) -> None:
+    combinations: list[tuple[int, str, tuple[str, ...]]] = []
     for crate in crates:
         public = sorted(public_features(crate))
         seen = []
@@ -158,21 +167,21 @@ def features(crates):
         cargo("check", "-p", name, "--no-default-features", "--features", ",".join(chosen), env=env)
 
 
-def dependencies(name: str, chosen) -> dict[str, set[str]]:
+def dependencies(name: str, chosen: Iterable[str]) -> dict[str, set[str]]:
     """Returns the crates that an application gets with only these features of a crate, and the features of each."""
     selection = ["-p", name, "--no-default-features", "--features", ",".join(chosen)]
     tree = cargo("tree", *selection, "--edges=normal", "--prefix=none", "--format={p} [{f}]", keep_going=False)
-    return {crate: set(enabled.split(",")) for crate, enabled in re.findall(r"^(\S+) .*\[(.*)\]", tree, re.M)}
+    return {crate: set(enabled.split(",")) for crate, enabled in re.findall(r"^(\S+) .*\[(.*)\]", tree, re.MULTILINE)}
 
 
-def selections(name: str, chosen) -> set[str]:
+def selections(name: str, chosen: Iterable[str]) -> set[str]:
     """Returns the providers of rustls and the versions of k8s-openapi that these features select."""
     tree = dependencies(name, chosen)
     providers = tree.get("rustls", set()) & {"ring", "aws_lc_rs"}
     return providers | {feature for feature in tree.get("k8s-openapi", ()) if feature.startswith("v1_")}
 
 
-def check_base_features(crate):
+def check_base_features(crate: Crate) -> None:
     """The features with the suffix select nothing, and those without it select what they did in the releases."""
     name = crate["name"]
     public = public_features(crate)
@@ -183,7 +192,9 @@ def check_base_features(crate):
         return
     neutral = sorted(feature for feature in public if not implied(crate, [feature]) & selecting)
     if selected := selections(name, neutral):
-        failures.append(f"{name}: one of {neutral} selects {sorted(selected)}; only a feature with a twin in {BASE} may do that")
+        failures.append(
+            f"{name}: one of {neutral} selects {sorted(selected)}; only a feature with a twin in {BASE} may do that"
+        )
     for feature in sorted(selecting - {"ring"}):
         expected = {"ring", "v1_33"} if feature == "kubernetes" else {"ring"}
         if selections(name, [feature]) != expected:
@@ -193,7 +204,7 @@ def check_base_features(crate):
             failures.append(f"{name}: {feature} must enable {feature}{BASE}, and get all its dependencies from there")
 
 
-def check_cargo_lines(page: str, lines: str):
+def check_cargo_lines(page: str, lines: str) -> None:
     """A block of dependencies names the repository, and has the patch if it builds raft."""
     manifest = tomllib.loads(lines)
     has_patch = manifest.get("patch", {}).get("crates-io", {}).get("protobuf-build") == {"git": REPOSITORY}
@@ -210,7 +221,7 @@ def check_cargo_lines(page: str, lines: str):
             failures.append(f"{page}: {name} builds raft; add the patch of docs/rust.md to the same block")
 
 
-def choices(crates):
+def choices(crates: list[Crate]) -> None:
     for crate in crates:
         check_base_features(crate)
     pages = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, capture_output=True, text=True, check=True)
@@ -220,12 +231,14 @@ def choices(crates):
                 check_cargo_lines(page, lines)
 
 
-def archives(_=None):
+def archives(_: list[Crate] | None = None) -> None:
     # The verification of Cargo caches dependencies by version, so a second run could use old code. See `contents`.
     cargo("package", "--no-verify", "--allow-dirty", *(f"--package={name}" for name in PUBLISHED), keep_going=False)
     for name, crate in PUBLISHED.items():
         with tarfile.open(TARGET / "package" / f"{name}-{crate['version']}.crate") as archive:
-            files = {file.name.split("/", 1)[1]: archive.extractfile(file).read() for file in archive}
+            files = {
+                file.name.split("/", 1)[1]: content.read() for file in archive if (content := archive.extractfile(file))
+            }
         write(UNPACKED / name, files)
         for license in "LICENSE-APACHE", "LICENSE-MIT":
             assert files.get(license) == (ROOT / license).read_bytes(), f"{name}: add a symbolic link to {license}"
@@ -241,7 +254,7 @@ def archives(_=None):
     print(f"packaged: {' '.join(PUBLISHED)}", flush=True)
 
 
-def contents(crates):
+def contents(crates: list[Crate]) -> None:
     archives()
     libraries = [name for name in PUBLISHED if name != "quorate"]
     workspace = f"[workspace]\nresolver = '3'\nmembers = {list(PUBLISHED)}\n"
@@ -253,18 +266,21 @@ def contents(crates):
         cargo("doc", "--no-deps", "-p", crate["name"], "--features", ",".join(docs_features(crate)), cwd=UNPACKED)
 
 
-def readmes(crates):
+def readmes(crates: list[Crate]) -> None:
     archives()
     for name in (crate["name"] for crate in crates):
         lines, programs = examples(name)
         if not programs:
             continue
         manifest = f"[package]\nname = 'readme-{name}'\nedition = '2024'\n[workspace]\n{with_archives(lines)}"
-        files, runs = {"Cargo.toml": manifest.encode()}, []
+        files = {"Cargo.toml": manifest.encode()}
+        runs = []
         for number, (flags, text) in enumerate(programs, 1):
             program, is_test = f"{name}-{number}", "#[tokio::test" in text
             files[f"{'tests' if is_test else 'src/bin'}/{program}.rs"] = text.encode()
-            runs.append(("test" if is_test else "run", f"--{'test' if is_test else 'bin'}={program}", "no_run" in flags))
+            runs.append(
+                ("test" if is_test else "run", f"--{'test' if is_test else 'bin'}={program}", "no_run" in flags)
+            )
         project = TARGET / "crates" / f"readme-{name}"
         write(project, files)
         # A program that needs files is no doctest, but runs here after the commands that create them.

@@ -9,8 +9,7 @@ python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null || { 
 tools/install-venv.sh "$venv" clients/python/tests/requirements.txt
 [ "${1:-}" != --install ] || exit 0
 
-# The two exceptions are older than this check, and have no type annotations.
-mapfile -t files < <(find tools deploy/dist tests/clients tests/compat tests/compose tests/guides tests/languages tests/leaves tests/limits tests/pipelines tests/sites tests/upgrade tests/kube examples/transcode/{kubernetes,tests} -name '*.py' ! -name check-crates.py ! -name profile-jobs.py)
+mapfile -t files < <(find tools deploy/dist tests/clients tests/compat tests/compose tests/guides tests/languages tests/leaves tests/limits tests/pipelines tests/sites tests/upgrade tests/kube examples/transcode/{kubernetes,tests} -name '*.py')
 ruff=(--no-cache --quiet --line-length 120 --target-version py311 --config 'src = ["tests/clients", "tests/compat", "tests/compose", "tests/guides", "tests/leaves", "tests/limits", "tests/pipelines", "tests/sites", "tests/upgrade", "tests/kube"]')
 "$venv/bin/ruff" format --check "${ruff[@]}" "${files[@]}"
 "$venv/bin/ruff" check "${ruff[@]}" "${files[@]}"

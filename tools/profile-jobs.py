@@ -15,7 +15,11 @@ import subprocess
 import sys
 import tempfile
 
-CLIENTS = {"stream": ["--jobs", "400000"], "gRPC": ["--grpc", "--jobs", "60000"], "HTTP": ["--http", "--jobs", "100000"]}
+CLIENTS = {
+    "stream": ["--jobs", "400000"],
+    "gRPC": ["--grpc", "--jobs", "60000"],
+    "HTTP": ["--http", "--jobs", "100000"],
+}
 PHASES = {"enqueue": "enqueue", "cycle": "work"}
 SAMPLE_US = 400
 
@@ -41,18 +45,42 @@ RULES = [
     ("HTTP protocol", "", r"hyper|h2::"),
     ("scheduler", "", ""),
 ]
-LAYERS = ["socket", "HTTP protocol", "route", "decode", "convert", "forward", "mailbox", "encode entries", "propose", "replicate",
-          "write", "decode entries", "apply", "snapshot", "reply", "encode", "scheduler", "three nodes", "client and load", "total",
-          "of which kernel", "of which allocator"]
+LAYERS = [
+    "socket",
+    "HTTP protocol",
+    "route",
+    "decode",
+    "convert",
+    "forward",
+    "mailbox",
+    "encode entries",
+    "propose",
+    "replicate",
+    "write",
+    "decode entries",
+    "apply",
+    "snapshot",
+    "reply",
+    "encode",
+    "scheduler",
+    "three nodes",
+    "client and load",
+    "total",
+    "of which kernel",
+    "of which allocator",
+]
 
 
 @functools.cache
-def classify(thread, stack):
+def classify(thread: str, stack: str) -> list[str]:
     """Returns the rows to which a sample adds. The threads of the load have other names than those of a node."""
     if thread in ("quorate-bench", "quorate"):
         rows = ["client and load"]
     else:
-        rows = ["three nodes", next(layer for layer, name, functions in RULES if name in thread and re.search(functions, stack))]
+        rows = [
+            "three nodes",
+            next(layer for layer, name, functions in RULES if name in thread and re.search(functions, stack)),
+        ]
     innermost = stack.partition("\n")[0]
     if innermost.lstrip().startswith("ffff"):
         rows.append("of which kernel")
@@ -61,14 +89,29 @@ def classify(thread, stack):
     return rows + ["total"]
 
 
-def measure(command):
+def measure(command: list[str]) -> dict[str, dict[str, float]]:
     """Returns the microseconds of each row for each phase."""
     with tempfile.TemporaryDirectory() as directory:
         data = f"{directory}/perf.data"
-        record = ["perf", "record", "-q", "-g", "-o", data, "-e", "cpu-clock", "-c", str(SAMPLE_US * 1000), "-k", "CLOCK_REALTIME"]
+        record = [
+            "perf",
+            "record",
+            "-q",
+            "-g",
+            "-o",
+            data,
+            "-e",
+            "cpu-clock",
+            "-c",
+            str(SAMPLE_US * 1000),
+            "-k",
+            "CLOCK_REALTIME",
+        ]
         report = json.loads(subprocess.check_output([*record, *command, "--json"]))
-        samples = subprocess.check_output(["perf", "script", "-i", data, "--no-inline", "-F", "comm,time,ip,sym"], text=True)
-    costs = {phase: collections.Counter() for phase in PHASES}
+        samples = subprocess.check_output(
+            ["perf", "script", "-i", data, "--no-inline", "-F", "comm,time,ip,sym"], text=True
+        )
+    costs: dict[str, dict[str, float]] = {phase: collections.defaultdict(float) for phase in PHASES}
     for sample in samples.strip().split("\n\n"):
         head, _, stack = sample.partition("\n")
         thread, time = head.strip(" :").rsplit(maxsplit=1)
@@ -80,10 +123,10 @@ def measure(command):
     return costs
 
 
-def main():
+def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
-    columns = {}
+    columns: dict[str, dict[str, float]] = {}
     for client, options in CLIENTS.items():
         costs = measure([sys.argv[1], "work-queue", "--singles", "10", *options, *sys.argv[2:]])
         columns |= {f"{client} {title}": costs[phase] for phase, title in PHASES.items()}
