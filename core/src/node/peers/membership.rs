@@ -206,6 +206,10 @@ impl ClusterMembership {
             (from.protocol_min, from.protocol_max),
             (mine.protocol_min, mine.protocol_max),
         )?;
+        // The levels of another state machine say nothing about its version. That node must learn what this one runs.
+        if self.check_machine(from).is_err() {
+            return Ok(());
+        }
         refuse(
             "machine levels",
             (from.machine_level_min, from.machine_level_max),
