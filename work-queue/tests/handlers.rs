@@ -59,7 +59,8 @@ async fn a_handler_that_blocks_the_runtime_for_longer_than_its_lease_completes()
     run.await.unwrap();
     assert_eq!(outcomes(&queue, job).await, [Completed]);
     let log = std::fs::read_to_string(log.path()).unwrap();
-    let warning = "worker{queue=q}: quorate_core::background: the runtime has been blocked for 2 s";
+    let warning =
+        "worker{queue=q}: quorate_core::host::background: the runtime has been blocked for 2 s";
     assert!(log.contains(warning), "{log}");
 }
 

@@ -93,11 +93,9 @@ fn the_same_command_continues_a_run_and_a_dead_job_holds_it_until_a_retry() {
     );
     std::fs::write(bench.dev.path("fixed"), "").unwrap();
     bench.ends(0, &["pipeline", "retry", "p"]);
-    assert_eq!(
-        bench.results(),
-        Vec::from_iter(names.iter().map(|name| format!("{name:?}")))
-    );
     until("the command ends", || second.check().is_err());
+    let expected: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
+    assert_eq!(bench.results(), expected);
     // A second run has checked the results of the continued one against the cache.
     assert_eq!(bench.runs(), 2);
 
