@@ -74,9 +74,9 @@ class Documents(unittest.TestCase):
                     names = [each["$ref"].rpartition("/")[2] for each in alternatives if "$ref" in each]
                     self.assertEqual([name for name in names if "oneOf" in schemas[name]], [])
 
-    def test_the_quota_of_a_queue_is_left_to_the_cluster(self):
+    def test_a_client_that_sends_the_default_sets_no_quota(self):
         settings = self.documents["queue"]["components"]["schemas"]["QueueSettings"]
-        self.assertNotIn("default", settings["properties"]["max_bytes"])
+        self.assertEqual(settings["properties"]["max_bytes"]["default"], 2**53)
 
     def test_the_operations_that_store_their_response_declare_the_key(self):
         headers = {"queue": ["Idempotency-Key", "Idempotency-Key-Ttl"], "election": ["Idempotency-Key"]}
