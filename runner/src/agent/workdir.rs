@@ -290,10 +290,19 @@ impl Drop for AttemptDir {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    /// With the umask 002, the group could write to an ordinary temporary directory.
+    fn private_dir() -> tempfile::TempDir {
+        let mut builder = tempfile::Builder::new();
+        builder.permissions(Permissions::from_mode(0o700));
+        builder.tempdir().unwrap()
+    }
 
     #[test]
     fn directories_of_dead_agents_are_removed_and_those_of_live_ones_are_not() {
-        let base = tempfile::tempdir().unwrap();
+        let base = private_dir();
         let live = AgentDir::create(base.path(), None).unwrap();
         let dead = base.path().join("agent-1-00000000");
         std::fs::create_dir_all(dead.join("job")).unwrap();
@@ -322,9 +331,8 @@ mod tests {
 
     #[test]
     fn an_unsafe_directory_is_rejected_with_the_remedy() {
-        use std::os::unix::fs::PermissionsExt as _;
-        let base = tempfile::tempdir().unwrap();
-        std::fs::set_permissions(&base, std::fs::Permissions::from_mode(0o777)).unwrap();
+        let base = private_dir();
+        std::fs::set_permissions(&base, Permissions::from_mode(0o777)).unwrap();
         let error = AgentDir::create(base.path(), None).unwrap_err();
         assert!(error.to_string().contains("use --work-dir"), "{error}");
     }
@@ -332,7 +340,7 @@ mod tests {
     /// A command can replace everything that its agent has created.
     #[test]
     fn a_pipe_in_place_of_a_lock_does_not_block_the_next_agent() {
-        let base = tempfile::tempdir().unwrap();
+        let base = private_dir();
         let dead = base.path().join("agent-1-00000000");
         std::fs::create_dir(&dead).unwrap();
         quorate_harness::create_pipe(&dead.join(LOCK));
@@ -342,7 +350,7 @@ mod tests {
     /// Agents that start at the same time sweep each other's directories during their creation.
     #[test]
     fn agents_that_start_together_keep_their_directories() {
-        let base = tempfile::tempdir().unwrap();
+        let base = private_dir();
         std::thread::scope(|scope| {
             for _ in 0..8 {
                 scope.spawn(|| {
