@@ -22,7 +22,6 @@ mod warning_log;
 
 pub use activity::{ActivityView, IncompleteRequest};
 pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};
-#[cfg(feature = "server")]
 pub use failure::FailedRequest;
 pub use fanout::{Fanout, ShardView, TargetsView};
 pub use leaf::ENVELOPE;
