@@ -7,9 +7,12 @@
 //!   instead of taking the list for the only file.
 //! - **Its hash and size are those of the listed files**, so that sharders and the keys of runs still depend on the content.
 //! - **Readers trust a list**, because only this module can write one. REST refuses names that begin with an underscore, and the
-//!   files of commands and uploads are in other directories.
+//!   files of commands and uploads are in other directories. Any client can upload the list of a directory, so that list may name
+//!   only the files of its own directory.
 
-use crate::blobs::{BlobError, Blobs, Content, OWN, Source, file_name, is_value_or_command_result};
+use crate::blobs::{
+    BlobError, Blobs, Content, MemberName, OWN, Source, file_name, is_value_or_command_result,
+};
 use crate::check;
 use crate::machine::{Blob, Folder, limits};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
@@ -18,7 +21,7 @@ use quorate_core::text::hex;
 use sha2::{Digest as _, Sha256};
 
 /// The last segment of a reference to a list begins with this text, and continues with the number of files.
-const PREFIX: &str = "_list-of-";
+pub(crate) const PREFIX: &str = "_list-of-";
 /// The end of the reference to a list that names files outside its own folder.
 const LINKS: &str = "-links";
 /// Turns the reference to a list into the name of its file.
@@ -33,6 +36,9 @@ pub const TREE: &str = ".tree";
 
 /// Splits the name of a file in a tree into the directory of the tree, and a path that cannot leave a directory.
 pub fn tree_path(name: &str) -> Option<(&str, &str)> {
+    if let Some(member) = MemberName::parse(name) {
+        return Some((member.random, member.time_and_path()?.1));
+    }
     let parts = Vec::from_iter(name.strip_prefix(OWN)?.splitn(6, '/'));
     let [_, "jobs", _, token, _, path] = parts[..] else {
         return None;
@@ -49,7 +55,7 @@ pub fn is_list(name: &str) -> bool {
     };
     let last = match Vec::from_iter(own.split('/'))[..] {
         [_, "jobs", _, token, _, last] if token.ends_with(".files") => last,
-        [_, "submitted", _, _, "files", last] => last,
+        [_, "submitted", _, _, "files" | "directory", last] => last,
         _ => return false,
     };
     last.starts_with(PREFIX) && !last.ends_with(SUFFIX)
@@ -62,7 +68,7 @@ pub(crate) fn has_links(name: &str) -> bool {
 }
 
 /// Returns the hash of the contents of files. A file with an unknown hash counts with its name.
-fn content_hash(files: &[Blob]) -> String {
+pub(crate) fn content_hash(files: &[Blob]) -> String {
     let mut hash = Sha256::new();
     for file in files {
         let known = Some(&file.sha256).filter(|sha256| !sha256.is_empty());
@@ -72,7 +78,7 @@ fn content_hash(files: &[Blob]) -> String {
     hex(&hash.finalize())
 }
 
-fn encode(files: &[Blob]) -> Vec<u8> {
+pub(crate) fn encode(files: &[Blob]) -> Vec<u8> {
     let mut lines = Vec::new();
     for file in files {
         serde_json::to_writer(&mut lines, file).expect("strings and numbers serialize");
@@ -221,17 +227,37 @@ impl Blobs {
     }
 }
 
+/// Whether the list of a directory names anything but the files that were uploaded with it.
+fn leaves_its_directory(list: &str, files: &[Blob]) -> bool {
+    let Some(list) = MemberName::parse(list) else {
+        return false;
+    };
+    !files.iter().all(|file| {
+        MemberName::parse(&file.uri).is_some_and(|name| {
+            (name.cluster, name.random) == (list.cluster, list.random)
+                && check::is_sha256(name.sha256)
+                && name.time_and_path().is_some()
+        })
+    })
+}
+
 async fn read(blobs: &Blobs, list: &Blob) -> Result<Vec<Blob>, BlobError> {
     let file = Blob {
         uri: format!("{}{SUFFIX}", list.uri).into(),
         sha256: "".into(),
         size: 0,
     };
+    let name = blobs
+        .name_of(&list.uri)
+        .unwrap_or_else(|| list.uri.to_string());
     let lines = blobs.get(&file, BYTES_MAX).await?;
     let files: Result<Vec<Blob>, _> = serde_json::Deserializer::from_slice(&lines)
         .into_iter()
         .collect();
     let found = match files {
+        Ok(files) if leaves_its_directory(&name, &files) => {
+            "a file of another directory".to_owned()
+        }
         Ok(files) if list.sha256.is_empty() || *list.sha256 == *content_hash(&files) => {
             return Ok(files);
         }

@@ -1,7 +1,7 @@
 //! The private parts of this crate that `quorate-runner` builds on. That crate depends on exactly this version.
 
 pub use crate::blobs::{
-    Checksum, Digest, Hashes, OWN, Source, StandIns, disk_hint, file_name, is_value,
+    Checksum, Digest, Hashes, MemberName, OWN, Source, StandIns, disk_hint, file_name, is_value,
     is_value_or_command_result,
 };
 #[cfg(unix)]

@@ -65,7 +65,7 @@ macro_rules! methods {
                 release_worker ReleaseWorkerRequest Done = ReleaseWorker { queue, worker }
                     [check: text("worker", worker), apply: quarantine(&queue, &worker, None)];
                 put_pipeline PutPipelineRequest Done = PutPipeline { pipeline, spec }
-                    [check: spec.check(pipeline), apply: put_pipeline(&pipeline, *spec)];
+                    [check: self::pipeline::new_definition(pipeline, spec), apply: put_pipeline(&pipeline, *spec)];
                 delete_pipeline DeletePipelineRequest Done = DeletePipeline { pipeline }
                     [check: Ok(()), apply: delete_pipeline(&pipeline)];
                 clean_pipeline CleanPipelineRequest CountResponse = CleanPipeline { pipeline }
@@ -78,8 +78,9 @@ macro_rules! methods {
                     [check: Ok(()), apply: cancel_run(&pipeline, run)];
                 retry_run RetryRunRequest Done = RetryRun { pipeline, run }
                     [check: Ok(()), apply: retry_run(&pipeline, run)];
-                resume_run ResumeRunRequest Done = ResumeRun { pipeline, run, from, key }
-                    [check: key.as_ref().map_or(Ok(()), |key| text("key", key)), apply: resume_run((&pipeline, run), from.as_ref(), key)];
+                resume_run ResumeRunRequest Done = ResumeRun { pipeline, run, from, key, environment }
+                    [check: optional("key", key.as_ref()).and_then(|()| self::environment::environment(environment.as_ref())),
+                     apply: resume_run((&pipeline, run), from.as_ref(), key, environment)];
                 emit EmitRequest CountResponse = Emit { lease, session, first, items }
                     [check: pipeline::items(items), apply: emit((lease, session), first, items)];
                 configure_blobs ConfigureBlobsRequest Done = ConfigureBlobs { settings }

@@ -171,6 +171,7 @@ impl QueueService for QueueNode {
         if let Answer::BlobStore(view) = &mut answer {
             view.cluster_id = cluster_of(self)?;
         }
+        answer.mask_logins();
         Ok(answer)
     }
 
@@ -283,6 +284,44 @@ mod tests {
             let paused = service.execute(&caller, put(cron, true)).await;
             assert_eq!(paused.is_ok(), is_accepted, "{cron}");
         }
+        node.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn the_login_of_a_stage_is_not_stored_and_an_old_one_is_masked() {
+        let node = QueueNode::start(Config::in_memory()).await.unwrap();
+        let service: &dyn QueueService = &node;
+        let caller = RequestContext::default();
+        let spec = r#"{"stages": [{"name": "a", "http": "http://app:word@host/"}]}"#;
+        let put = |name| Command::PutPipeline {
+            pipeline: Name::new(name).unwrap(),
+            spec: serde_json::from_str(spec).unwrap(),
+        };
+        service.execute(&caller, put("new")).await.unwrap();
+        // Version 0.1.3 writes such a command to the log.
+        let origin = Origin::Client {
+            principal: caller.principal.clone(),
+            key: None,
+        };
+        let logged = node.execute(origin, put("old"), caller.wait, caller.timeout);
+        logged.await.unwrap();
+        let query = Query::Pipelines {
+            after: None,
+            limit: 0,
+        };
+        let (views, _) = service
+            .query(&caller, query)
+            .await
+            .unwrap()
+            .pipelines()
+            .unwrap();
+        let urls = views
+            .iter()
+            .map(|view| view.spec.stages[0].http.as_deref().unwrap());
+        assert_eq!(
+            urls.collect::<Vec<_>>(),
+            ["http://host/", "http://***@host/"]
+        );
         node.shutdown().await;
     }
 

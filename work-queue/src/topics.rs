@@ -60,8 +60,9 @@ pub mod pipelines {
     //! The typed [`Pipeline`], the definitions of stages, and their runs.
 
     pub use crate::machine::types::{
-        Item, ItemView, JoinBy, NewRun, PipelineSpec, PipelineView, RunId, RunState, RunView,
-        Stage, StageInfo, StageJob, StageKind, StageResources, StageState, StageView,
+        Item, ItemView, JoinBy, NewRun, PipelineSpec, PipelineView, RunEnvironment, RunId,
+        RunState, RunView, Stage, StageInfo, StageJob, StageKind, StageResources, StageState,
+        StageView,
     };
     pub use crate::pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, StageItem};
     pub use crate::queue::Run;

@@ -8,16 +8,16 @@
 use crate::check::within;
 use crate::machine::{
     Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, BlobSettings,
-    BlobStoreView, BlobUsage, CacheAction, CacheKey, CacheLookup, CacheNote, Cause, Causes,
-    ChildView, Command, Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId,
+    BlobStoreView, BlobUsage, CacheAction, CacheKey, CacheLookup, CacheNote, CacheOrigin, Cause,
+    Causes, ChildView, Command, Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId,
     EventKind, Failure, Fairness, FolderState, Handover, Item, ItemPosition, ItemView, JobChange,
     JobFilter, JobId, JobRules, JobView, JoinBy, Lease, LeaseId, LeaseRequest, Missed, NewJob,
     NewRun, OnDead, OnDeadDependency, Order, Origin, Overlap, PipelineSpec, PipelineView, Position,
     Progress, Quarantine, Query, QueueEvent, QueueView, Redrive, Renewal, Renewed, Reply, Resource,
-    Resources, Rule, RunId, RunState, RunView, Schedule, ScheduleView, SessionId, Settings, Settle,
-    Settled, Settlement, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
-    StageResources, StageState, StageView, State, Subject, Tick, Waiting, WorkerJob, WorkerQueue,
-    WorkerState, WorkerView, unexpected_reply,
+    Resources, Rule, RunEnvironment, RunId, RunState, RunView, Schedule, ScheduleView, SessionId,
+    Settings, Settle, Settled, Settlement, Sharing, Speculation, Stage, StageInfo, StageJob,
+    StageKind, StageResources, StageState, StageView, State, Subject, Tick, Waiting, WorkerJob,
+    WorkerQueue, WorkerState, WorkerView, unexpected_reply,
 };
 use crate::methods::methods;
 use bytes::Bytes;
@@ -327,9 +327,9 @@ enums! {
 }
 
 /// Declares the conversions of structs. An entry lists the fields that have the same name in protobuf, and then those with
-/// another name, as `field = protobuf_name`. `+` adds a field that only protobuf has.
+/// another name, as `field = protobuf_name`. `+` adds a field that only protobuf has, and `-` one that it lacks.
 macro_rules! messages {
-    ($($type:ident = $pb:ident { $($same:ident)* $(, $field:ident = $as:ident)* } $(+ $extra:ident |$from:ident| $value:block)*)*) => {$(
+    ($($type:ident = $pb:ident { $($same:ident)* $(, $field:ident = $as:ident)* } $(+ $extra:ident |$from:ident| $value:block)* $(- $local:ident = $absent:block)*)*) => {$(
         impl Wire<pb::$pb> for $type {
             fn into_pb(self) -> pb::$pb {
                 pb::$pb {
@@ -340,6 +340,7 @@ macro_rules! messages {
             }
             fn from_pb(pb: pb::$pb) -> Result<Self, Error> {
                 Ok(Self {
+                    $($local: $absent,)*
                     $($same: read(stringify!($same), pb.$same)?,)*
                     $($field: read(stringify!($as), pb.$as)?,)*
                 })
@@ -358,7 +359,7 @@ messages! {
     }
     Counts = Counts { ready delayed leased completed dead cancelled blocked }
     QueueView = Queue {
-        name settings paused counts bytes oldest_age_ms waiting draining held_dead temporary_ms is_dead_letter_queue moved_to,
+        name settings paused counts bytes oldest_age_ms waiting draining held_dead temporary_ms is_dead_letter_queue moved_to id,
         dead_removed_at = dead_removed_at_ms
     }
     Waiting = Waiting { rule detail jobs, since = since_ms }
@@ -405,19 +406,23 @@ messages! {
     Stage = Stage {
         name kind from queue command http label values drop_exit_code routes shards group job emits
         publish by shell params files stored_files cache image resources bash keep_times
-    }
+    } - cache_origin = { CacheOrigin::Definition }
     StageResources = StageResources { cpu memory gpu }
     StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent timeout_ms }
     PipelineView = Pipeline { name version spec, created = created_ms }
     Item = Item { payload payload_is_json inputs labels }
-    NewRun = NewRun { key items open fingerprint key_window_ms traceparent params from again absent_files }
+    NewRun = NewRun { key items open fingerprint key_window_ms traceparent params from again absent_files environment retention_ms }
+    RunEnvironment = RunEnvironment { scripts variables }
     Handover = Handover { drop routes }
-    StageInfo = StageInfo { pipeline version run name kind path emitted drop_exit_code edition forced }
+    StageInfo = StageInfo { pipeline version run name kind path emitted drop_exit_code edition forced environment }
     RunView = Run {
-        id pipeline version key state items open stages eta_ms revision fingerprint params absent_files,
+        id pipeline version key state items open stages eta_ms revision fingerprint params absent_files environment,
         created = created_ms, finished = finished_ms, requested = requested_ms
     }
-    StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms cached mixed unpinned }
+    StageView = StageStatus {
+        name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms cached mixed unpinned
+        declined is_declined mixed_parts
+    }
     ItemView = RunItem { stage path item }
     Settle = Settlement { lease session, settlement = outcome }
     Renewal = HeartbeatRequest { session number leases progress progress_only }
@@ -512,6 +517,7 @@ pairs! {
     (BatchId, u32) = Place { batch, index }
     (Name, NewJob) = Join { queue, job }
     (String, String) = Param { name, value }
+    (String, BTreeMap<String, String>) = StageScripts { stage, hashes }
     (String, Blob) = StoredFile { path, content }
     (String, Name) = Route { name, stage }
     (LeaseId, Progress) = LeaseProgress { lease, progress }

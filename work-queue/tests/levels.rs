@@ -7,7 +7,7 @@ use quorate_proto::queue::queues_client::QueuesClient;
 use quorate_work_queue::api::Api;
 use quorate_work_queue::jobs::{Bytes, NewJob};
 use quorate_work_queue::limits::{DEAD_RETENTION_MS, INLINE_BYTES_MAX, PAYLOAD_BYTES_MAX};
-use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec};
+use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec, RunEnvironment};
 use quorate_work_queue::queues::{Name, Settings};
 use quorate_work_queue::schedules::Schedule;
 use quorate_work_queue::workers::CancellationToken;
@@ -56,6 +56,34 @@ async fn the_first_request_after_a_start_with_old_data_has_the_present_features(
         let spec = PipelineSpec::from_yaml("{edition: 2, stages: [{name: a, publish: true}]}");
         node.put_pipeline("new", spec.unwrap()).await.unwrap();
         assert_eq!(node.causes("new").await.unwrap().items, []);
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_run_starts_and_resumes_at_level_4_without_its_environment() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut environment = RunEnvironment::default();
+    environment
+        .variables
+        .insert("TZ".into(), "Asia/Tokyo".into());
+    for (node, expected) in [
+        (of_release("0.1.3", &dir).await, None),
+        (Queue::in_memory().await.unwrap(), Some(environment.clone())),
+    ] {
+        let queue = Queue::connect(&serve(&node).await).unwrap();
+        let spec = PipelineSpec::from_yaml("stages: [{name: a}]").unwrap();
+        queue.put_pipeline("new", spec).await.unwrap();
+        let mut new = NewRun::new(vec![Item::default()]);
+        new.environment = Some(environment.clone());
+        new.retention_ms = Some(60_000);
+        let run = queue.start_run("new", new).await.unwrap();
+        assert_eq!(run.view().await.unwrap().environment, expected);
+        let resumed = run.resume_in(None, None, Some(environment.clone()));
+        resumed.await.unwrap();
+        assert_eq!(run.view().await.unwrap().environment, expected);
+        let id = queue.inspect("new--a").await.unwrap().id;
+        assert_eq!(id != 0, expected.is_some());
         node.shutdown().await;
     }
 }

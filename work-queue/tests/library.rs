@@ -377,14 +377,14 @@ async fn a_pipeline_reports_mistakes_dead_jobs_and_attempts_that_emit_less() {
         let error = flow.build().unwrap_err();
         assert!(error.detail.contains(reason), "{error}");
     }
-    let fickle = async |_, mut out: Emitter<u32>| {
+    let fickle = async |again: Vec<u32>, mut out: Emitter<u32>| {
         if out.context().job().attempt == 1 {
             out.emit_all([1, 2]).await?;
             return Err(JobError::from(Fail::new("crashed")));
         }
-        out.emit(1).await
+        out.emit_all(again).await
     };
-    let pipeline = Pipeline::builder::<u32>("p").flat_map("a", fickle);
+    let pipeline = Pipeline::builder::<Vec<u32>>("p").flat_map("a", fickle);
     let pipeline = pipeline
         .configure(|stage| stage.job.max_attempts = Some(2))
         .build()
@@ -392,15 +392,17 @@ async fn a_pipeline_reports_mistakes_dead_jobs_and_attempts_that_emit_less() {
     let queue = Queue::in_memory().await.unwrap();
     pipeline.apply(&queue).await.unwrap();
     let _workers = pipeline.spawn(&queue, 1).unwrap();
-    let run = pipeline.start(&queue, None, [0]).await.unwrap();
-    let held = pipeline.results(&queue, &run).await;
-    assert!(
-        matches!(&held, Err(JobFailed::Dead { reason, .. }) if reason.contains("same items")),
-        "{held:?}"
-    );
-    run.cancel().await.unwrap();
-    let cancelled = pipeline.results(&queue, &run).await;
-    assert!(matches!(cancelled, Err(JobFailed::RunCancelled { .. })));
+    for again in [vec![], vec![1], vec![0, 1, 2]] {
+        let run = pipeline.start(&queue, None, [again]).await.unwrap();
+        let held = pipeline.results(&queue, &run).await;
+        assert!(
+            matches!(&held, Err(JobFailed::Dead { reason, .. }) if reason.contains("same items")),
+            "{held:?}"
+        );
+        run.cancel().await.unwrap();
+        let cancelled = pipeline.results(&queue, &run).await;
+        assert!(matches!(cancelled, Err(JobFailed::RunCancelled { .. })));
+    }
 }
 
 /// Proves that many files pass from the input of a run, from an emitted item and from a result to the next stage.

@@ -9,6 +9,10 @@
 pub const NOT_DELIVERED: &str = "not delivered to the worker: ";
 /// Begins the stored error of a command that exits with code 65. Its cause follows after a colon and a space.
 pub const NO_ATTEMPT_CAN_SUCCEED: &str = "the command reported that no attempt can succeed";
+/// Begins the stored error with which a worker returns a job, because it can run no job of that stage in that run.
+pub const DECLINED: &str = "this worker cannot run the job: ";
+/// Is in the stored error of an attempt whose items differ from those that an earlier attempt has emitted.
+pub const SAME_ITEMS: &str = "each attempt must emit the same items in the same order";
 /// Begins the reason of a queue from which no worker requests jobs.
 const NO_WORKER: &str = "no worker has ";
 /// Begins the reason of a queue whose workers lack a resource.
@@ -21,6 +25,16 @@ const OTHER_FILE: &str = "the file of this worker differs";
 /// Whether the stored error of an attempt says that the job has never reached its worker.
 pub fn is_not_delivered(error: &str) -> bool {
     error.starts_with(NOT_DELIVERED)
+}
+
+/// Returns the reason in the stored error of a job that its worker has declined.
+pub fn declined_for(error: &str) -> Option<&str> {
+    error.strip_prefix(DECLINED)
+}
+
+/// Whether the error of a job says that its attempts have emitted different items.
+pub fn has_other_items(error: &str) -> bool {
+    error.contains(SAME_ITEMS)
 }
 
 /// Returns the cause in the stored error of a command that has exited with code 65, or the whole error if it names none. A job

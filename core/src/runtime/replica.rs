@@ -87,7 +87,7 @@ impl StartContext {
             peer_tls: settings.peer_tls(),
             data_dir: settings.data_dir.clone(),
             memory_bytes: settings.memory_bytes,
-            upgrade_automatically: settings.upgrade_automatically,
+            upgrade_automatically: settings.upgrade_automatically || self.is_dev(),
             scrub_every: Duration::from_millis(settings.scrub_every_ms),
             store_poll: settings.store_poll_ms.duration(),
             backup: settings.backup.clone().map(|location| Schedule {

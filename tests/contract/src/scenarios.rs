@@ -529,6 +529,9 @@ scenarios! {
         };
         wire.enqueue(vec![child(1), child(0)]).await;
         assert!(wire.enqueue(vec![child(1)]).await[0].1, "the same place is the same job");
+        let mut other = job("1");
+        other.batch = Some((batch, 1));
+        assert_eq!(wire.code(Command::Enqueue { queue: queue(), jobs: vec![other] }).await, Code::IdempotencyMismatch);
         let gap = Command::SealBatch { batch, expected: 3 };
         assert_eq!(wire.code(gap).await, Code::InvalidArgument);
         assert_eq!(wire.batch(batch).await.state, BatchState::Open);

@@ -15,6 +15,7 @@ mod digest;
 mod directory;
 mod error;
 mod local_file;
+mod member;
 #[cfg(feature = "server")]
 pub(crate) mod remote;
 mod source;
@@ -27,6 +28,7 @@ pub use checksum::Checksum;
 pub use digest::{Digest, Hashes};
 pub use error::BlobError;
 pub use error::disk_hint;
+pub use member::MemberName;
 pub use source::Source;
 pub use stand_in::StandIns;
 pub use value::{is_value, is_value_or_command_result};
@@ -358,6 +360,11 @@ impl Blobs {
             Some(uri.to_owned())
         };
         name.filter(|name| is_plain(name))
+            .map(|name| {
+                MemberName::parse(&name)
+                    .map(|member| member.stored())
+                    .unwrap_or(name)
+            })
             .ok_or_else(|| BlobError::Elsewhere {
                 uri: uri.to_owned(),
                 store: self.store.to_string(),

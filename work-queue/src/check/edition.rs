@@ -3,7 +3,7 @@
 //! Each file has edition 2. A definition that a program builds, or sends as JSON, has it only if it says so.
 
 use super::field::{COUNT_MAX, at_most, blob, blobs, range, text, within};
-use crate::machine::{CacheKey, CacheNote, PipelineSpec, Stage, limits};
+use crate::machine::{CacheKey, CacheNote, CacheOrigin, PipelineSpec, Stage, limits};
 use quorate_core::error::{Error, Hint};
 use quorate_core::types::Name;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,10 +66,11 @@ impl PipelineSpec {
         if let Some(script) = stage.bash.take() {
             set_script(stage, "bash", Stage::BASH, script)?;
         }
-        if stage.has_jobs() {
+        if stage.has_jobs() && stage.cache.is_none() {
             // An entry would keep the files that the pipeline wants to free.
             let is_cached = !stage.command.is_empty() && (stage.publish || !is_freed);
-            stage.cache.get_or_insert(is_cached);
+            stage.cache = Some(is_cached);
+            stage.cache_origin = CacheOrigin::Default;
         }
         params(&stage.params)?;
         files(stage).map_err(|e| within("files", e))

@@ -82,7 +82,11 @@ pub(super) fn sharing(sharing: &Sharing) -> Result<(), Error> {
 }
 
 pub(super) fn labels(labels: &mut [(Arc<str>, Arc<str>)]) -> Result<(), Error> {
-    at_most("labels", labels.len(), limits::LABELS_MAX)?;
+    // Each input file has this label, which leaves users their own.
+    let counted = labels
+        .iter()
+        .filter(|(key, _)| &**key != crate::machine::Item::INPUT_TIME);
+    at_most("labels", counted.count(), limits::LABELS_MAX)?;
     for (key, value) in &*labels {
         text("labels", key)?;
         if !value.is_empty() {

@@ -7,6 +7,7 @@
 
 pub(crate) mod cron;
 mod edition;
+mod environment;
 mod field;
 mod filter;
 #[doc(hidden)]

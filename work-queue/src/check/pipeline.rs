@@ -18,6 +18,33 @@ pub(super) fn size(len: usize, max: usize) -> Result<(), Error> {
     Ok(())
 }
 
+/// Checks a definition that a caller wants to store, and removes the logins from its URLs.
+///
+/// [`PipelineSpec::check`] also runs in the state machine, for the entries of earlier versions, so it can gain neither rule.
+pub(super) fn new_definition(name: &Name, spec: &mut PipelineSpec) -> Result<(), Error> {
+    *spec = spec.without_logins();
+    spec.check(name)?;
+    filters(spec)
+}
+
+/// Fails if a filter with a command does not say which exit code drops an item. No default is safe, because most programs exit with
+/// 1 when they crash.
+pub(super) fn filters(spec: &PipelineSpec) -> Result<(), Error> {
+    for stage in &spec.stages {
+        let has_command =
+            !stage.command.is_empty() || stage.shell.is_some() || stage.bash.is_some();
+        let is_decided_by_command =
+            stage.kind == StageKind::Filter && has_command && stage.has_jobs();
+        ensure!(
+            !is_decided_by_command || stage.drop_exit_code.is_some(),
+            InvalidArgument,
+            "stage {}: a filter must state the exit code that drops an item, so that a crash drops none; add `drop_exit_code = 3` and let the command exit with 3, or add `drop_exit_code = 1` if it never crashes with 1, like grep or test",
+            stage.name
+        );
+    }
+    Ok(())
+}
+
 impl PipelineSpec {
     /// Validates the definition of the pipeline `name`, and brings it into the form that the cluster stores: the name, the
     /// queues and the other defaults are filled in, and each stage follows its sources. A second call changes nothing.
@@ -308,8 +335,12 @@ pub(super) fn new_run(run: &mut NewRun) -> Result<(), Error> {
             "key_window_ms: the run has no key; add one, or leave the field out"
         );
     }
+    if let Some(ms) = run.retention_ms {
+        range("retention_ms", ms, limits::RETENTION_MS)?;
+    }
     super::edition::params(&run.params)?;
     blobs("absent_files", run.absent_files.as_slice())?;
+    super::environment::environment(run.environment.as_ref())?;
     items(&mut run.items)
 }
 

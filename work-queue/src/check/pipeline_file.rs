@@ -1,8 +1,9 @@
 //! Reads the definition of a pipeline from TOML or YAML. Users write these by hand, so a single name can replace a list of one.
 
-use super::pipeline::size;
+use super::pipeline::{filters, size};
 use crate::machine::{
-    Blob, JoinBy, PipelineSpec, Stage, StageJob, StageKind, StageResources, limits,
+    Blob, CacheOrigin, JoinBy, PipelineSpec, Stage, StageJob, StageKind, StageResources, limits,
+    mask_logins,
 };
 use quorate_core::error::Error;
 use quorate_core::text::with_line_feeds;
@@ -34,9 +35,9 @@ impl PipelineSpec {
     }
 }
 
-/// Returns the error of a parser. It quotes a line of the text, which can be long.
+/// Returns the error of a parser. It quotes a line of the text, which can be long, or contain a password.
 fn unreadable(error: impl fmt::Display) -> Error {
-    let mut detail = error.to_string().trim_end().into();
+    let mut detail = mask_logins(error.to_string().trim_end()).into();
     super::field::truncate(&mut detail, limits::ERROR_BYTES_MAX);
     Error::invalid(detail.to_string())
 }
@@ -73,7 +74,7 @@ impl File {
                 stage.image.clone_from(&self.image);
             }
         }
-        Ok(PipelineSpec {
+        let spec = PipelineSpec {
             name: self.name,
             stages: self.stages.into_iter().map(|stage| stage.0).collect(),
             retention_ms: self.retention_ms,
@@ -81,7 +82,9 @@ impl File {
             edition: self.edition.or(Some(2)),
             cache_retention_ms: self.cache_retention_ms,
             cache_max_bytes: self.cache_max_bytes,
-        })
+        };
+        filters(&spec)?;
+        Ok(spec)
     }
 }
 
@@ -134,6 +137,8 @@ struct StageFields {
     bash: Option<String>,
     #[serde(default)]
     keep_times: bool,
+    #[serde(skip)]
+    cache_origin: CacheOrigin,
 }
 
 #[derive(Deserialize)]
@@ -294,6 +299,34 @@ mod tests {
         assert_eq!(PipelineSpec::from_yaml("stages: [{name: a}]"), Ok(stated));
         let error = toml("edition = 1").unwrap_err().detail;
         assert!(error.contains("remove the line"), "{error}");
+    }
+
+    #[test]
+    fn a_filter_with_a_command_states_its_exit_code() {
+        for (fields, is_valid) in [
+            ("shell: x", false),
+            ("command: [x]", false),
+            ("shell: x, drop_exit_code: 1", true),
+            ("http: 'http://host'", true),
+            ("label: k", true),
+        ] {
+            let yaml = format!("stages: [{{name: a, kind: filter, {fields}}}]");
+            match PipelineSpec::from_yaml(&yaml) {
+                Ok(_) => assert!(is_valid, "{fields}"),
+                Err(error) => assert!(!is_valid && error.detail.contains("drop_exit_code = 3")),
+            }
+        }
+    }
+
+    #[test]
+    fn a_checked_stage_knows_whether_its_file_asks_for_the_cache() {
+        let yaml = "stages: [{name: a, shell: x}, {name: b, shell: x, cache: true}]";
+        let mut spec = PipelineSpec::from_yaml(yaml).unwrap();
+        for _ in 0..2 {
+            spec.check(&Name::new("p").unwrap()).unwrap();
+            let asks: Vec<bool> = spec.stages.iter().map(Stage::asks_for_cache).collect();
+            assert_eq!(asks, [false, true]);
+        }
     }
 
     #[test]

@@ -122,7 +122,7 @@ macro_rules! jobs {
             timeout_ms: Option<u64>,
             /// The batch of the job. Requires `index`.
             batch: Option<BatchId>,
-            /// Index in the batch, from 0. Enqueuing another job at the same index returns the first one.
+            /// Index in the batch, from 0. Enqueuing the same payload and files at this index again returns the first job.
             #[serde(default, deserialize_with = "integer")]
             #[cfg_attr(feature = "server", schema(maximum = 999_999))]
             index: Option<u32>,

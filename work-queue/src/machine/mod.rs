@@ -3,7 +3,7 @@
 //! [`QueueStateMachine`] is the queue as a function of the log. [`QueueLeaderState`] is the state that only its leader has.
 //! `state` contains the tables and the functions through which jobs change. `jobs`, `queues`, `workers` and `pipelines` execute
 //! the commands, and `advance` applies the passage of time. `queries` answers queries, and `space` frees memory and files.
-//! `replay` has all that the entries of old machine levels do differently.
+//! `levels` has all that waits for the newest machine level, and `replay` all that the entries of old levels do differently.
 //!
 //! These invariants are asserted in release builds too:
 //!
@@ -19,6 +19,7 @@
 mod advance;
 mod jobs;
 mod leader_state;
+mod levels;
 #[cfg(feature = "next-level")]
 mod next_level;
 mod pipelines;
@@ -73,14 +74,16 @@ impl StateMachine for QueueStateMachine {
     type LeaderState = QueueLeaderState;
 
     const NAME: &'static str = "work-queue";
-    const LEVEL: u16 = 4;
+    const LEVEL: u16 = levels::NEWEST;
     const LEVEL_MIN: u16 = 4;
     const VALUES_LEVEL: Option<u16> = Some(replay::VALUES_LEVEL);
     const ADOPTION_LEVEL: Option<u16> = Some(replay::ADOPTION_LEVEL);
 
-    #[cfg(feature = "next-level")]
     fn command_level(command: &Command) -> u16 {
-        next_level::command_level(command)
+        let level = levels::command_level(command);
+        #[cfg(feature = "next-level")]
+        let level = level.max(next_level::command_level(command));
+        level
     }
 
     #[cfg(any(feature = "postgres-log", feature = "server"))]
@@ -183,13 +186,18 @@ impl StateMachine for QueueStateMachine {
         &self,
         leader: &QueueLeaderState,
         now: LogTime,
-        _level: u16,
+        level: u16,
         query: Query,
     ) -> Result<Answer, Error> {
-        let answer = self.answer(leader, now, query);
+        let mut answer = self.answer(leader, now, query)?;
+        if let Answer::Queue(view) = &mut answer
+            && levels::identifies_queues(level)
+        {
+            view.id = self.id_of_queue(&view.name);
+        }
         #[cfg(feature = "next-level")]
-        let answer = answer.map(|answer| next_level::complete(answer, _level));
-        answer
+        let answer = next_level::complete(answer, level);
+        Ok(answer)
     }
 
     fn wait_key(&self, command: &Command) -> Option<WaitKey> {

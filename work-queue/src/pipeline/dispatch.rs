@@ -4,9 +4,10 @@ use crate::machine::{
     Failure, Handover, Lease, PipelineSpec, Resource, Resources, Settlement, Stage, StageKind,
     limits,
 };
-use crate::worker::{Context, Fail, Handler};
+use crate::worker::{Context, Dead, Handler};
 use async_trait::async_trait;
 use quorate_core::error::Error;
+use quorate_core::fixed_words::SAME_ITEMS;
 use quorate_core::types::Name;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -121,12 +122,12 @@ pub fn handover_to(routes: impl IntoIterator<Item = impl AsRef<str>>) -> Handove
     }
 }
 
-/// Fails if an attempt has produced fewer items than earlier attempts have emitted.
-pub fn check_repeated(produced: u32, emitted: u32) -> Result<(), Fail> {
+/// Fails if an attempt has produced fewer items than earlier attempts have emitted. The cluster cannot tell an attempt without any
+/// item from one that leaves out the emitted ones.
+pub fn check_repeated(produced: u32, emitted: u32) -> Result<(), Dead> {
     if produced < emitted {
-        return Err(Fail(format!(
-            "this attempt has produced {produced} items, but an earlier one has emitted {emitted}; each attempt must produce the \
-             same items in the same order"
+        return Err(Dead(format!(
+            "this attempt has produced {produced} items, but an earlier one has emitted {emitted}; {SAME_ITEMS}"
         )));
     }
     Ok(())

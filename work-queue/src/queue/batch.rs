@@ -99,7 +99,8 @@ impl BatchBuilder {
 /// Child jobs with indexes, and an optional join job that runs once when all children are final.
 ///
 /// Every step is idempotent: creating a batch with the same key, adding a job at the same index and sealing the batch
-/// again return the existing state. After a crash, a program can therefore repeat all steps from the beginning.
+/// again return the existing state. After a crash, a program can therefore repeat all steps from the beginning. A repeated job with
+/// another payload or other files fails with `idempotency_mismatch`, because it would never run.
 ///
 /// # Dropped futures
 /// The [rules of `Queue`](Queue#dropped-futures) apply, except that [`Batch::add_many`] and [`Batch::add_jobs`] may have added
@@ -125,7 +126,7 @@ impl Batch {
         self.existing
     }
 
-    /// Adds a child at an index. If the index is taken, returns the existing child.
+    /// Adds a child at an index. If the index has a child with this payload, returns that child.
     pub async fn add<T: Serialize + ?Sized>(
         &self,
         index: u32,

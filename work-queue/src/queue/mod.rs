@@ -5,6 +5,7 @@ mod admin;
 mod batch;
 pub(crate) mod bulk;
 pub(crate) mod cleanup;
+mod directory;
 mod embedded;
 mod events;
 pub(crate) mod files;

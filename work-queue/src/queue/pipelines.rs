@@ -4,7 +4,7 @@ use super::{Queue, events, jobs, results};
 use crate::follow::POLL_MS;
 use crate::machine::{
     Answer, CacheKey, CacheLookup, Command, Item, ItemPosition, ItemView, JobId, NewRun,
-    PipelineSpec, PipelineView, Query, Reply, RunId, RunState, RunView, limits,
+    PipelineSpec, PipelineView, Query, Reply, RunEnvironment, RunId, RunState, RunView, limits,
 };
 use futures::{Stream, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error};
@@ -54,7 +54,9 @@ impl Queue {
     /// Validates and stores the definition of a pipeline. A changed definition becomes a new version, which later runs use. A
     /// program can call this at each start, because storing the same definition again changes nothing.
     pub async fn put_pipeline(&self, name: &str, spec: PipelineSpec) -> Result<(), Error> {
-        let (pipeline, spec) = (Name::new(name)?, Box::new(spec));
+        let pipeline = Name::new(name)?;
+        // A server of an earlier version would store the logins, and return them.
+        let spec = Box::new(spec.without_logins());
         self.done(Command::PutPipeline { pipeline, spec }).await
     }
 
@@ -62,13 +64,19 @@ impl Queue {
     pub async fn pipeline(&self, name: &str, version: Option<u64>) -> Result<PipelineView, Error> {
         let pipeline = Name::new(name)?;
         let query = Query::Pipeline { pipeline, version };
-        self.query(query).await?.pipeline()
+        let mut answer = self.query(query).await?;
+        answer.mask_logins();
+        answer.pipeline()
     }
 
     /// Returns the current version of all pipelines, by name.
     pub async fn pipelines(&self) -> Result<Vec<PipelineView>, Error> {
         let query = |after, limit| Query::Pipelines { after, limit };
-        self.list(usize::MAX, query, Answer::pipelines).await
+        let masked = |mut answer: Answer| {
+            answer.mask_logins();
+            answer.pipelines()
+        };
+        self.list(usize::MAX, query, masked).await
     }
 
     /// Deletes a pipeline whose runs are all final. Its queues remain, and its runs remain for their retention.
@@ -170,6 +178,8 @@ impl Queue {
     ///
     /// If the call fails or is dropped after the first request, the run stays open, and the error names it. A call with the same key
     /// and input continues it. Without a key, use [`Queue::open_run`].
+    ///
+    /// A cluster at machine level 4 starts the run without its [environment](NewRun::environment) and its own retention.
     pub async fn start_run(&self, pipeline: &str, mut new: NewRun) -> Result<Run, Error> {
         let pipeline = Name::new(pipeline)?;
         new.fingerprint
@@ -181,15 +191,15 @@ impl Queue {
             crate::check::items(items)?;
         }
         let start = async |items: &[Item], open| {
-            let (pipeline, items) = (pipeline.clone(), items.to_vec());
-            let run = Box::new(NewRun {
-                items,
-                open,
-                ..new.clone()
-            });
-            self.execute(Command::StartRun { pipeline, run })
-                .await?
-                .run()
+            let command = Command::StartRun {
+                pipeline: pipeline.clone(),
+                run: Box::new(NewRun {
+                    items: items.to_vec(),
+                    open,
+                    ..new.clone()
+                }),
+            };
+            self.execute_at_any_level(command).await?.run()
         };
         let (id, existing) = match start(&requests[0].1, !close || requests.len() > 1).await {
             Ok((id, false)) => {
@@ -224,6 +234,16 @@ impl Queue {
                 Err(error)
             }
             Ok(()) => Ok(run),
+        }
+    }
+
+    /// Executes a command, without the fields that the machine level of the cluster lacks.
+    async fn execute_at_any_level(&self, command: Command) -> Result<Reply, Error> {
+        match self.execute(command.clone()).await {
+            Err(error) if error.code == Code::LevelNotActive => {
+                self.execute(command.at_level_4()).await
+            }
+            executed => executed,
         }
     }
 
@@ -375,13 +395,25 @@ impl Run {
     /// `invalid_argument` if the version has another [graph](crate::pipelines::PipelineSpec::has_graph_of), or if an unfinished job has emitted
     /// items with a command that has changed, and its stage is not repeated.
     pub async fn resume(&self, from: Option<&str>, key: Option<&str>) -> Result<(), Error> {
+        self.resume_in(from, key, None).await
+    }
+
+    /// Like [`Run::resume`], and replaces the [environment](NewRun::environment) of the run, unless the cluster is at machine level 4.
+    /// Without one, the run loses only the scripts of the stages whose command has changed.
+    pub async fn resume_in(
+        &self,
+        from: Option<&str>,
+        key: Option<&str>,
+        environment: Option<RunEnvironment>,
+    ) -> Result<(), Error> {
         let resume = Command::ResumeRun {
             pipeline: self.pipeline.clone(),
             run: self.id,
             from: from.map(Name::new).transpose()?,
             key: key.map(Into::into),
+            environment,
         };
-        self.queue.done(resume).await
+        self.queue.execute_at_any_level(resume).await.map(drop)
     }
 
     fn query(&self, revision: Option<u64>, wait_ms: u64) -> Query {

@@ -481,7 +481,7 @@ prop_compose! {
         (dead_removed_at, is_dead_letter_queue, moved_to) in (of(time()), any::<bool>(), of(text()))) -> QueueView {
         QueueView {
             name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining, held_dead, temporary_ms, dead_removed_at,
-            is_dead_letter_queue, moved_to,
+            is_dead_letter_queue, moved_to, id: bytes,
         }
     }
 }

@@ -248,8 +248,10 @@ impl Context {
     }
 
     /// Passes items to the next stages of a pipeline, at the indexes `first`, `first + 1` and so on. They start at once, and the
-    /// result of the job is then not an item. Indexes that any attempt of the job has emitted are ignored, so each attempt must
-    /// produce the same items in the same order. A gap is rejected.
+    /// result of the job is then not an item. An item is not passed on again if an earlier attempt has emitted its index, so each
+    /// attempt must produce the same items in the same order. Send them all, from index 0: the cluster then compares their payloads,
+    /// their labels, and the names and contents of their files. Other items and a gap are rejected with `invalid_argument`, and fewer
+    /// items make the job dead.
     ///
     /// This waits while the next queue is full or the cluster is unreachable, until the job is asked to stop. If the future is
     /// dropped, some of the items may have been emitted.

@@ -121,3 +121,27 @@ async fn a_run_in_edition_2_is_repeated_and_cleaned() {
     assert_eq!(http.get(&format!("/v1/jobs/{job}")).await.status, 404);
     assert_eq!(http.order("/v1/pipelines/none/clean").await.status, 404);
 }
+
+/// Proves that JSON has the rules of a file for filters and logins, and that a run carries its environment.
+#[tokio::test]
+async fn a_definition_in_json_is_made_safe_and_its_run_has_an_environment() {
+    let container = Container::start(false).await;
+    let http = container.http();
+    let filter = json!({"stages": [{"name": "a", "kind": "filter", "command": ["x"]}]});
+    assert_eq!(http.put("/v1/pipelines/p", &filter).await.status, 400);
+    let spec = json!({"stages": [{"name": "a", "http": "http://app:word@host/"}]});
+    let stored = http.put("/v1/pipelines/p", &spec).await.ok();
+    assert_eq!(stored["stages"][0]["http"], "http://host/");
+
+    let environment = |zone| json!({"scripts": {}, "variables": {"TZ": zone}});
+    let new = json!({"items": [{"payload": 1}], "environment": environment("UTC")});
+    let run = http.post("/v1/pipelines/p/runs", &new).await.ok();
+    assert_eq!(run["environment"], environment("UTC"));
+    let path = format!(
+        "/v1/pipelines/p/runs/{}/resume",
+        run["id"].as_str().unwrap()
+    );
+    let resume = json!({"environment": environment("Asia/Tokyo")});
+    let resumed = http.post(&path, &resume).await.ok();
+    assert_eq!(resumed["environment"], environment("Asia/Tokyo"));
+}

@@ -1,10 +1,9 @@
 //! The help pages of all programs.
 //!
-//! A command accepts many settings that rarely concern it, so that one configuration serves a whole deployment. Its clap
-//! definition has all of them. The parser, `--help-all`, the manual pages and the completions use that definition unchanged.
+//! The clap definition of a command has the flags of many settings that rarely concern it. `--help-all` shows all that are not
+//! hidden.
 //!
-//! Only `-h` and `--help` differ: a [`Page`] selects the options and arranges them. The pages are built after the parser has found
-//! a request for help, so they cannot change what a program accepts, and they cost nothing at a normal start.
+//! For `-h` and `--help`, a [`Page`] selects the options and arranges them.
 
 mod page;
 mod render;

@@ -6,8 +6,8 @@
 use super::planner::name;
 use super::*;
 use quorate_work_queue::machine::{
-    Completion, Failure, Item, ItemView, JobId, JoinBy, NewRun, PipelineSpec, RunId, RunState,
-    RunView, Stage, StageKind,
+    Completion, Failure, Item, ItemView, JobId, JoinBy, NewRun, PipelineSpec, RunEnvironment,
+    RunId, RunState, RunView, Stage, StageKind,
 };
 
 /// The name of the pipeline, and of the queue that all its stages share.
@@ -69,6 +69,15 @@ fn item(text: &[u8], route: &str) -> Item {
     item.payload = text.to_vec().into();
     item.labels = vec![("route".into(), route.into())];
     item
+}
+
+/// Returns an environment that names the run with this key.
+fn environment(key: u64) -> RunEnvironment {
+    let scripts = [("letters.sh".to_owned(), format!("{key:064x}"))];
+    RunEnvironment {
+        scripts: [("letters".to_owned(), scripts.into())].into(),
+        variables: [("TZ".to_owned(), "UTC".to_owned())].into(),
+    }
 }
 
 fn concatenated(items: &[ItemView]) -> String {
@@ -138,6 +147,8 @@ enum Pending {
     Lease,
     /// The emitted items of a job, and whether they are all.
     Emit(Box<Lease>, bool),
+    /// Other items than an earlier attempt has emitted.
+    EmitOthers(Box<Lease>),
     Items(Box<Lease>),
     Other,
 }
@@ -147,6 +158,8 @@ enum Pending {
 pub(crate) struct Pipeliner {
     is_defined: bool,
     wants_edition_2: bool,
+    /// Whether its runs get an environment, until the cluster turns out to lack machine level 5.
+    wants_level_5: bool,
     /// The key of the current run, and whether its start was requested.
     key: u64,
     is_requested: bool,
@@ -158,10 +171,11 @@ pub(crate) struct Pipeliner {
 }
 
 impl Pipeliner {
-    /// Two of seven seeds use edition 2. The known seeds of the bugs that do not need it are among the others.
+    /// Two of seven seeds use edition 2, and one of them level 5. The known seeds of the bugs that need neither are among the others.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             wants_edition_2: matches!(seed % 7, 4 | 5),
+            wants_level_5: seed % 7 == 5,
             ..Self::default()
         }
     }
@@ -200,6 +214,14 @@ impl Pipeliner {
             (Some(Pending::Lease), Err(error)) if error.code == Code::SessionExpired => {
                 self.session = None;
             }
+            (Some(Pending::Start(_)), Err(error)) if error.code == Code::LevelNotActive => {
+                self.wants_level_5 = false;
+            }
+            (Some(Pending::EmitOthers(lease)), Ok(_)) => {
+                let what = format!("two attempts of {} have emitted different items", lease.job);
+                effects.ledger.report_violation("P24", what);
+            }
+            (Some(Pending::EmitOthers(lease)), Err(_)) => self.emit(lease, 1, effects),
             (Some(Pending::Emit(lease, true)), Ok(_)) => {
                 self.settle(&lease, String::new(), effects);
             }
@@ -246,6 +268,7 @@ impl Pipeliner {
             let mut run = Box::new(NewRun::new(vec![item(INPUT[0].as_bytes(), "")]));
             (run.key, run.open, self.is_requested) =
                 (Some(self.key.to_string().into()), true, true);
+            run.environment = self.wants_level_5.then(|| environment(self.key));
             return self.execute(
                 Pending::Start(self.key),
                 Command::StartRun { pipeline, run },
@@ -283,7 +306,17 @@ impl Pipeliner {
                 self.settle(&lease, text, effects);
             }
             (_, Answer::Run(view)) if effects.ledger.runs.get(&self.key) == Some(&view.id) => {
+                if view
+                    .environment
+                    .as_ref()
+                    .is_some_and(|own| *own != environment(self.key))
+                {
+                    let what = format!("{} has the environment of another run", view.id);
+                    effects.ledger.report_violation("P24", what);
+                }
+                let view = *view;
                 let (pipeline, run) = (view.pipeline, view.id);
+                let environment = view.environment;
                 let command = match view.state {
                     RunState::Open => {
                         let items = INPUT.map(|word| item(word.as_bytes(), "")).into();
@@ -295,6 +328,13 @@ impl Pipeliner {
                             close: true,
                         }
                     }
+                    RunState::Held if environment.is_some() => Command::ResumeRun {
+                        pipeline,
+                        run,
+                        from: None,
+                        key: None,
+                        environment,
+                    },
                     RunState::Held => Command::RetryRun { pipeline, run },
                     RunState::Running => return,
                     _ => return (self.key, self.is_requested) = (self.key + 1, false),
@@ -334,6 +374,15 @@ impl Pipeliner {
             }
         }
         match stage.name.as_str() {
+            "letters" if stage.environment > 0 && stage.emitted > 0 => {
+                let command = Command::Emit {
+                    lease: lease.id,
+                    session: None,
+                    first: 0,
+                    items: vec![item(b"?", ""); lease.payload.len()],
+                };
+                self.execute(Pending::EmitOthers(lease), command, effects);
+            }
             "letters" => self.emit(lease, 1, effects),
             "original" => self.settle(
                 &lease,

@@ -6,7 +6,7 @@ use crate::json::data::{Base64, present, read_bytes};
 use crate::json::job::{JobIn, JoinIn};
 use crate::machine::{
     Blob, Command, Completion, Failure, Handover, JobFilter, JobId, LeaseId, Missed, OnDead,
-    Overlap, Query, ResourcesIn, Schedule, SessionId, Settle, Settlement, State,
+    Overlap, Query, ResourcesIn, RunEnvironment, Schedule, SessionId, Settle, Settlement, State,
 };
 use crate::queue::JobSelection;
 use crate::service::QueueService as _;
@@ -174,6 +174,8 @@ bodies! {
         from: Option<Name>,
         /// Whether a completed run with the same key gives it to a new run, instead of being returned.
         #[serde(default)] again: bool,
+        /// The scripts that its workers must have, and the locale of their commands. Needs machine level 5.
+        environment: Option<RunEnvironment>,
     }
 
     /// More input for an open run.
@@ -192,11 +194,13 @@ bodies! {
         from: Option<Name>,
         /// Replaces the key of the run.
         #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] key: Option<Arc<str>>,
+        /// Replaces the environment of the run. Without it, the run loses only the scripts of changed stages. Needs machine level 5.
+        environment: Option<RunEnvironment>,
     }
 
     /// Items that a running job passes to the next stages.
     Emit {
-        /// The index of the first item. Items at indexes that any attempt has emitted are ignored, and a gap is rejected.
+        /// The index of the first item. Items at indexes that an earlier attempt has emitted must equal those, and a gap is rejected.
         #[serde(deserialize_with = "integer")] first: u32,
         #[schema(max_items = 1000)] items: Vec<ItemIn>,
         /// The session that holds the lease. Verified if present.

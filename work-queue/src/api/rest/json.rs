@@ -6,8 +6,9 @@ use crate::json::job::JobIn;
 use crate::machine::{
     AttemptOutcome, BatchId, BatchState, BatchView, Blob, BlobSettings, BlobStoreView, BlobUsage,
     ChildView, Counts, EventKind, ItemView, JobId, JobView, LeaseId, Missed, OnDead, Overlap,
-    PipelineView, Position, Progress, QueueEvent, QueueView, ResourcesIn, Rule, RunId, RunState,
-    RunView, ScheduleView, Settings, Stage, StageInfo, StageView, State, WorkerState, WorkerView,
+    PipelineView, Position, Progress, QueueEvent, QueueView, ResourcesIn, Rule, RunEnvironment,
+    RunId, RunState, RunView, ScheduleView, Settings, Stage, StageInfo, StageView, State,
+    WorkerState, WorkerView,
 };
 use quorate_core::types::Name;
 use serde::Serialize;
@@ -434,6 +435,8 @@ shows! {
         open: bool,
         /// The parameters that it overrides.
         params: BTreeMap<String, String>,
+        /// The scripts that its workers must have, and the locale of their commands. A final run has none.
+        #[serde(skip_serializing_if = "Option::is_none")] environment: Option<RunEnvironment>,
         stages: Vec<StageView>,
         created_at: Instant = Instant(run.created),
         finished_at: Option<Instant> = run.finished.map(Instant),

@@ -70,6 +70,7 @@ impl StartRun {
             params: self.params,
             from: self.from,
             again: self.again,
+            environment: self.environment,
             ..NewRun::new(items(self.items)?)
         });
         Ok(Command::StartRun { pipeline, run })

@@ -303,7 +303,7 @@ routes! {
             call.change(Command::RetryRun { pipeline: pipeline.clone(), run }, Query::run(pipeline, run), Answer::run).await;
         /// Continues an unfinished run with the current version of its pipeline, and makes its dead jobs ready again.
         post "/v1/pipelines/{pipeline}/runs/{run}/resume" resume_run (pipeline: Name, run: RunId) {body: OptionalJson<ResumeRun>} -> 200 Run: |call| {
-            let resume = Command::ResumeRun { pipeline: pipeline.clone(), run, from: body.from, key: body.key };
+            let resume = Command::ResumeRun { pipeline: pipeline.clone(), run, from: body.from, key: body.key, environment: body.environment };
             call.change(resume, Query::run(pipeline, run), Answer::run).await
         };
         /// Lists the items that have left the last stages of a run or those that publish them, by stage and in order.

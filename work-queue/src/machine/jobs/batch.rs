@@ -7,6 +7,7 @@
 
 use super::dependency::Resolution;
 use super::enqueue;
+use crate::machine::levels;
 use crate::machine::planted::{self, Bug};
 use crate::machine::queues::keys::{Key, Keys};
 use crate::machine::state::index::{IndexedFields, adjust};
@@ -33,6 +34,9 @@ impl QueueStateMachine {
         key: Option<Arc<str>>,
     ) -> Result<Reply, Error> {
         if let Some(found) = self.batch_by_key(name, key.as_ref()) {
+            if levels::compares_jobs_of_batches(ctx.level) {
+                self.check_repeated_join(found, join.as_ref())?;
+            }
             return Ok(Reply::Batch(found, true));
         }
         let batches = self.batches.len();
@@ -125,6 +129,33 @@ impl QueueStateMachine {
         let id = *self.batch_keys.get(&(queue, key?.clone()))?;
         let batch = self.batches.get(&id)?;
         (batch.state != BatchState::Cancelled).then_some(id)
+    }
+
+    /// Fails if a request for an existing batch has another join job than the batch. That job would never run.
+    fn check_repeated_join(&self, id: BatchId, join: Option<&(Name, NewJob)>) -> Result<(), Error> {
+        let Some((name, job)) = join else {
+            return Ok(());
+        };
+        let batch = self.batch(id)?;
+        let stored = match (batch.join.as_deref(), batch.join_id) {
+            (Some((queue, first)), _) => Some((*queue, first.content_hash())),
+            (None, Some(first)) => match self.jobs.get(&first) {
+                Some(first) => Some((first.queue, first.content_hash())),
+                // The job was removed after its retention.
+                None => return Ok(()),
+            },
+            (None, None) => None,
+        };
+        let requested = self
+            .names
+            .get(name)
+            .map(|queue| (*queue, job.content_hash()));
+        ensure!(
+            stored.is_some() && stored == requested,
+            IdempotencyMismatch,
+            "key: batch {id} has the same key, but not this join job; use another key"
+        );
+        Ok(())
     }
 
     /// Checks that the join job fits into its queue, which reserves room for it until it is enqueued.

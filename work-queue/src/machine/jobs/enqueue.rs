@@ -1,11 +1,13 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
+use crate::machine::levels;
 use crate::machine::planted::{self, Bug};
 use crate::machine::state::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
-use crate::machine::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
+use crate::machine::types::{BatchId, BatchState, Dedupe, Item, JobId, NewJob, Reply, State};
 use bytes::Bytes;
 use quorate_core::error::Error;
+use quorate_core::hash;
 use quorate_core::types::{LogTime, Name};
 use quorate_core::value::Value;
 use std::collections::BTreeSet;
@@ -22,6 +24,9 @@ impl QueueStateMachine {
         // `jobs`. Other jobs have no entry, so that a request without such jobs needs no allocation.
         let sharings = jobs.iter().filter_map(|job| job.sharing.as_ref());
         let commons = Vec::from_iter(sharings.map(|sharing| self.keys_cache.get(sharing)));
+        if levels::compares_jobs_of_batches(ctx.level) {
+            self.check_repeated_children(&jobs, ctx.time)?;
+        }
         self.check_enqueue(name, &jobs, &commons, ctx.time)?;
         let queue = self.queue_or_new(name)?;
         let slot = self.index(queue).slot;
@@ -105,6 +110,22 @@ impl QueueStateMachine {
         }
     }
 
+    /// Fails if a job differs from the one that has its place in a batch. It would never run, and the batch would look completed.
+    fn check_repeated_children(&self, jobs: &[NewJob], now: LogTime) -> Result<(), Error> {
+        for job in jobs {
+            if let Some((batch, index)) = job.batch
+                && let Some(first) = self.duplicate_of(None, job, now)
+            {
+                ensure!(
+                    self.job(first).content_hash() == job.content_hash(),
+                    IdempotencyMismatch,
+                    "batch {batch} has job {first} at index {index}, with another payload or other files; create a batch with another key for these jobs"
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// Rejects jobs whose batch is not open, whose dependencies are invalid, or that do not fit into the queue.
     fn check_enqueue(
         &mut self,
@@ -161,6 +182,24 @@ impl QueueStateMachine {
             "batch {id} {reason} and accepts no job at index {index}; create {other}"
         );
         Ok(())
+    }
+}
+
+impl NewJob {
+    /// Returns a hash of the payload and the files.
+    pub(super) fn content_hash(&self) -> u64 {
+        Item::hash_with_files(hash::fold_bytes(0, &self.payload), &self.inputs)
+    }
+}
+
+impl Job {
+    /// See [`NewJob::content_hash`].
+    pub(super) fn content_hash(&self) -> u64 {
+        let files = self
+            .options
+            .as_ref()
+            .map(|options| &options.new_job.inputs[..]);
+        Item::hash_with_files(self.payload.hash(), files.unwrap_or_default())
     }
 }
 

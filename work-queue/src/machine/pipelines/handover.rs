@@ -17,8 +17,8 @@ use crate::machine::replay;
 use crate::machine::state::rows::{Job, JobLinks, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{
-    AttemptOutcome, Completion, Handover, Item, JobId, LeaseId, NewJob, PipelineSpec, Reply, RunId,
-    SessionId, Settle, Settlement, Stage, StageKind, State, limits,
+    AttemptOutcome, Completion, Failure, Handover, Item, JobId, LeaseId, NewJob, PipelineSpec,
+    Reply, RunId, SessionId, Settle, Settlement, Stage, StageKind, State, limits,
 };
 use crate::machine::workers::check;
 use quorate_core::error::Error;
@@ -369,6 +369,7 @@ impl QueueStateMachine {
             stage,
             path,
             emitted: 0,
+            hashes: None,
         };
         let links = JobLinks {
             stage: Some(Box::new(link)),
@@ -377,7 +378,8 @@ impl QueueStateMachine {
         self.enqueue_internal(ctx, queue, job, links)
     }
 
-    /// Hands over the items that a running job emits. Skips an item if any attempt has already emitted one with its index.
+    /// Hands over the items that a running job emits. Skips an item if any attempt has already emitted one with its index, and
+    /// fails if the two differ, see `emitted`.
     pub(in crate::machine) fn emit(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -413,6 +415,7 @@ impl QueueStateMachine {
         let forgets = planted::is_active(Bug::EmittedAgain) && job.attempts() > 1 && first == 0;
         let first = if forgets { link.emitted } else { first };
         let (duplicates, emitted) = count_duplicates(link.emitted, first, items.len())?;
+        let hashes = link.hashes_after((job, &spec), (lease, ctx.level), first, &items)?;
         let inherited = job.item().labels;
         let level = ctx.level;
         let counted = |labels: &[(Arc<str>, Arc<str>)]| {
@@ -439,19 +442,28 @@ impl QueueStateMachine {
         self.check_plan(&plan, Some(queue))?;
         self.change(ctx, id, |job| {
             let link = job.links_mut().stage.as_mut();
-            link.expect("the job belongs to a run").emitted = emitted;
+            let link = link.expect("the job belongs to a run");
+            link.emitted = emitted;
+            link.hashes = hashes;
         });
         self.execute_plan(ctx, run, plan);
         Ok(Reply::Count(emitted.into()))
     }
 
-    /// Returns the reason if this completion is invalid for the job's stage. The text is stored as the error of the attempt, so
-    /// a change of it needs a new machine level.
-    pub(in crate::machine) fn invalid_handover(
+    /// Returns the failure with which an attempt ends instead of this completion, if the run of its job cannot accept that.
+    pub(in crate::machine) fn failed_handover(
         &self,
         job: &Job,
+        lease: LeaseId,
         done: &Completion,
-    ) -> Option<&'static str> {
+    ) -> Option<Failure> {
+        let lack = job.stage().and_then(|link| link.lack_of_items(lease));
+        lack.or_else(|| self.invalid_handover(job, done).map(Failure::new))
+    }
+
+    /// Returns the reason if this completion is invalid for the job's stage. The text is stored as the error of the attempt, so
+    /// a change of it needs a new machine level.
+    fn invalid_handover(&self, job: &Job, done: &Completion) -> Option<&'static str> {
         let handover = done.handover.as_deref();
         let Some(link) = job.stage() else {
             return handover.map(|_| "the job belongs to no pipeline; leave out drop and routes");

@@ -6,11 +6,15 @@
 //! An item is always in exactly one place: in a job that the run still needs, or in the table of items. Each move between these
 //! places happens within one command, so a crash can neither lose nor repeat it.
 
+use super::differences::Differences;
+use super::emitted::EmittedItems;
 use super::item::ItemRow;
 use super::join::InputJob;
 use crate::machine::state::rows::{Job, PAIR_MEMORY, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
-use crate::machine::types::{Blob, Counts, JobId, PipelineSpec, Reply, RunId, blobs_bytes, limits};
+use crate::machine::types::{
+    Blob, Counts, JobId, PipelineSpec, Reply, RunEnvironment, RunId, blobs_bytes, limits,
+};
 use quorate_core::error::Error;
 use quorate_core::table::Table;
 use quorate_core::types::{LogTime, Name};
@@ -20,11 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The approximate memory of a row with everything that is derived from it, in addition to its texts.
-const RUN_MEMORY: usize = 768;
+const RUN_MEMORY: usize = 800;
 const STAGE_MEMORY: usize = 512;
-const STAGE_ROW_MEMORY: usize = 192;
+const STAGE_ROW_MEMORY: usize = 256;
 const ITEM_MEMORY: usize = 384;
 const STAGE_LINK_MEMORY: usize = 160;
+const EMITTED_ITEMS_MEMORY: usize = 160;
 
 /// The tables of pipelines, and the data that is derived from them.
 #[derive(Debug, Default)]
@@ -86,6 +91,12 @@ pub(in crate::machine) struct RunRow {
     pub(in crate::machine) params: BTreeMap<String, String>,
     /// See [`NewRun::absent_files`](crate::pipelines::NewRun::absent_files). The run gives up this reference when it ends.
     pub(in crate::machine) absent_files: Option<Blob>,
+    /// See [`NewRun::environment`](crate::pipelines::NewRun::environment). The run gives it up when it ends.
+    pub(in crate::machine) environment: Option<Arc<RunEnvironment>>,
+    /// The number of environments that it has had.
+    pub(in crate::machine) environments: u64,
+    /// Replaces the retention of its pipeline.
+    pub(in crate::machine) retention_ms: Option<u64>,
 }
 
 /// A stage in a run.
@@ -117,6 +128,7 @@ pub(in crate::machine) struct StageRow {
     pub(in crate::machine) is_mixed: bool,
     /// Whether a job ran in an image with an unknown digest.
     pub(in crate::machine) is_unpinned: bool,
+    pub(in crate::machine) differences: Differences,
 }
 
 /// The place of a job in its run.
@@ -127,6 +139,8 @@ pub(in crate::machine) struct StageLink {
     pub(in crate::machine) path: Vec<u32>,
     /// The number of items that all its attempts have emitted.
     pub(in crate::machine) emitted: u32,
+    /// The hashes of these items. It is absent if the first of them was emitted below machine level 5.
+    pub(in crate::machine) hashes: Option<Box<EmittedItems>>,
 }
 
 /// A job that its run still needs. The dead jobs of a run are a range of these keys.
@@ -176,12 +190,20 @@ impl RunRow {
         let texts = self.key.iter().chain(&self.traceparent);
         let texts = texts.map(|text| text.len()).sum::<usize>();
         let texts = texts + blobs_bytes(self.absent_files.as_slice());
+        let texts = texts + self.environment.as_deref().map_or(0, environment_memory);
         let params = self
             .params
             .iter()
             .map(|(name, value)| PAIR_MEMORY + name.len() + value.len());
-        (RUN_MEMORY + STAGE_ROW_MEMORY * self.stages.len() + texts + params.sum::<usize>()) as u64
+        let stages = self.stages.iter();
+        let stages = stages.map(|stage| STAGE_ROW_MEMORY + stage.differences.memory());
+        (RUN_MEMORY + stages.sum::<usize>() + texts + params.sum::<usize>()) as u64
     }
+}
+
+fn environment_memory(environment: &RunEnvironment) -> usize {
+    let maps = STAGE_MEMORY * (1 + environment.scripts.len());
+    maps + PAIR_MEMORY * environment.pairs().count() + environment.bytes()
 }
 
 impl StageRow {
@@ -198,7 +220,8 @@ impl StageRow {
 
 impl StageLink {
     pub(in crate::machine) fn memory(&self) -> usize {
-        STAGE_LINK_MEMORY + size_of_val(&*self.path)
+        let hashes = self.hashes.as_ref().map_or(0, |_| EMITTED_ITEMS_MEMORY);
+        STAGE_LINK_MEMORY + size_of_val(&*self.path) + hashes
     }
 }
 

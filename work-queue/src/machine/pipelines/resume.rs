@@ -7,7 +7,9 @@
 use super::handover::new_job;
 use super::pipeline::{ItemKey, Purpose, RunJob, StageRow};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
-use crate::machine::types::{JobId, PipelineSpec, Reply, RunId, StageKind, State, limits};
+use crate::machine::types::{
+    JobId, PipelineSpec, Reply, RunEnvironment, RunId, StageKind, State, limits,
+};
 use quorate_core::error::Error;
 use quorate_core::types::{Name, number_of};
 use std::collections::BTreeMap;
@@ -42,6 +44,7 @@ impl QueueStateMachine {
         (name, id): (&Name, RunId),
         from: Option<&Name>,
         key: Option<Arc<str>>,
+        environment: Option<RunEnvironment>,
     ) -> Result<Reply, Error> {
         let run = self.existing_run(name, id)?;
         ensure!(
@@ -58,6 +61,7 @@ impl QueueStateMachine {
             "version {} of pipeline {name} has other stages, queues or rules than run {id}; start a new run",
             version.1
         );
+        new.check_environment(environment.as_ref())?;
         let key = key.filter(|key| run.key.as_ref() != Some(key));
         let other = (key.clone()).and_then(|key| self.pipelines.keys.get(&(name.clone(), key)));
         if let Some(other) = other {
@@ -77,6 +81,9 @@ impl QueueStateMachine {
         }
 
         self.move_run(id, version, key);
+        let environment = environment.or_else(|| self.kept_environment(id, &old));
+        self.set_environment(id, environment);
+        self.forget_differences(id);
         let (counter, run) = (ctx.token_last.0, self.run_mut(id));
         run.requested = Some(ctx.time);
         for stage in changed {
@@ -95,6 +102,17 @@ impl QueueStateMachine {
         let retried = self.retry_run(ctx, name, id);
         self.steps_left = 0;
         retried
+    }
+
+    /// Returns the environment of a run that has just left the version `old`, without the scripts of the commands that it has left.
+    fn kept_environment(&self, id: RunId, old: &PipelineSpec) -> Option<RunEnvironment> {
+        let mut environment = self.pipelines.run(id).environment.as_deref()?.clone();
+        for (stage, before) in self.pipelines.spec(id).stages.iter().zip(&old.stages) {
+            if stage.command != before.command {
+                environment.scripts.remove(stage.name.as_str());
+            }
+        }
+        Some(environment)
     }
 
     /// Returns the jobs of a stage that its run still needs.

@@ -12,7 +12,7 @@ use crate::machine::replay;
 use crate::machine::state::index::adjust;
 use crate::machine::state::rows::{Job, QueueId};
 use crate::machine::state::store::{Ctx, QueueStateMachine, Sweep};
-use crate::machine::types::{Item, JobId, NewRun, Reply, RunId, Stage, limits};
+use crate::machine::types::{Item, JobId, NewRun, Reply, RunEnvironment, RunId, Stage, limits};
 use quorate_core::error::{Error, Hint, Reason};
 use quorate_core::types::{LogTime, Name, Slot};
 use std::sync::Arc;
@@ -101,6 +101,7 @@ impl QueueStateMachine {
         let (pipeline, version) = self.pipelines.current(name)?;
         let (pipeline, spec) = (pipeline.clone(), Arc::clone(&version.spec));
         spec.check_run(&new.params, new.from.as_ref())?;
+        spec.check_environment(new.environment.as_ref())?;
         let runs = self.pipelines.runs.len();
         ensure!(
             runs < limits::RUNS_MAX,
@@ -165,6 +166,9 @@ impl QueueStateMachine {
             requested: None,
             params: new.params,
             absent_files: new.absent_files,
+            environments: new.environment.is_some().into(),
+            environment: new.environment.map(Arc::new),
+            retention_ms: new.retention_ms,
         };
         assert!(self.link_run(id, run), "a new run has a new ID: {id}");
         self.execute_plan(ctx, id, plan);
@@ -172,6 +176,18 @@ impl QueueStateMachine {
         self.join_inputs(ctx, id, 0..fed, |_, _| true);
         self.advance_run(ctx, id);
         Ok(Reply::Run(id, false))
+    }
+
+    /// Replaces the environment of a run, if it differs.
+    pub(super) fn set_environment(&mut self, id: RunId, environment: Option<RunEnvironment>) {
+        if self.pipelines.run(id).environment.as_deref() == environment.as_ref() {
+            return;
+        }
+        self.memory -= self.pipelines.run(id).memory();
+        let run = self.run_mut(id);
+        run.environments += u64::from(environment.is_some());
+        run.environment = environment.map(Arc::new);
+        self.memory += self.pipelines.run(id).memory();
     }
 
     /// Takes the key from a completed run.
@@ -259,8 +275,9 @@ impl QueueStateMachine {
 
     /// Returns the alarm for the end of the retention of a final run.
     fn run_alarm(&self, id: RunId) -> Option<(LogTime, Alarm)> {
-        let finished = self.pipelines.run(id).finished?;
-        let due = finished.saturating_add_ms(self.pipelines.spec(id).retention_ms?);
+        let run = self.pipelines.run(id);
+        let retention_ms = run.retention_ms.or(self.pipelines.spec(id).retention_ms);
+        let due = run.finished?.saturating_add_ms(retention_ms?);
         Some((due, Alarm::Run(id)))
     }
 
@@ -372,6 +389,7 @@ impl QueueStateMachine {
             AlreadySettled,
             "run {id} is final; start another one"
         );
+        self.forget_declines(id);
         self.run_mut(id).next_job = Some(RunJob::first_dead(id, 0));
         self.request_sweep(id);
         self.begin_sweep_of_run(ctx, id);
@@ -386,6 +404,8 @@ impl QueueStateMachine {
             self.folders.count(&list, false);
             self.memory += self.pipelines.run(id).memory();
         }
+        self.set_environment(id, None);
+        self.forget_declines(id);
         let run = self.run_mut(id);
         assert!(run.finished.is_none(), "a run ends once: {id}");
         (run.finished, run.is_cancelled, run.is_open) = (Some(ctx.time), is_cancelled, false);

@@ -120,6 +120,7 @@ impl QueueStateMachine {
             let dead = dead
                 .take_while(|key| key.stage == index)
                 .take(DEAD_JOBS_MAX);
+            let declined = self.declining_workers(row, now);
             stages.push(StageView {
                 name: stage.name.clone(),
                 kind: stage.kind,
@@ -140,6 +141,9 @@ impl QueueStateMachine {
                 cached: row.cached,
                 mixed: row.is_mixed,
                 unpinned: row.is_unpinned,
+                is_declined: self.is_declined_by_all(stage, row, &declined),
+                declined,
+                mixed_parts: row.differences.mixed_parts,
             });
         }
         let state = match run.finished {
@@ -167,6 +171,7 @@ impl QueueStateMachine {
             fingerprint: Some(run.fingerprint),
             params: run.params.clone(),
             absent_files: run.absent_files.clone(),
+            environment: run.environment.as_deref().cloned(),
         }
     }
 
@@ -252,6 +257,7 @@ impl QueueStateMachine {
             drop_exit_code: stage.drop_exit_code,
             edition: spec.edition,
             forced: run.stages[link.stage].is_forced,
+            environment: run.environments,
         }))
     }
 }

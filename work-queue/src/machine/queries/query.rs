@@ -10,6 +10,7 @@ use crate::machine::types::{
     QueueView, Settings, State, limits,
 };
 use quorate_core::error::Error;
+use quorate_core::hash;
 use quorate_core::types::{LogTime, Name};
 use quorate_core::value::Values;
 use std::ops::Bound;
@@ -282,7 +283,14 @@ impl QueueStateMachine {
             dead_removed_at: self.dead_removal_time(id),
             is_dead_letter_queue: self.is_dead_letter_queue(id),
             moved_to: row.moved_to.clone(),
+            id: 0,
         }
+    }
+
+    /// Returns [`QueueView::id`] for the queue with this name.
+    pub(in crate::machine) fn id_of_queue(&self, name: &Name) -> u64 {
+        let id = |queue: &QueueId| hash::fold(queue.0.into(), self.queue(*queue).first_revision);
+        self.names.get(name).map_or(0, id)
     }
 
     fn job_view(

@@ -56,6 +56,44 @@ fn dead(rig: &mut Rig) -> JobId {
 }
 
 #[test]
+fn from_level_5_on_a_repeated_batch_must_have_the_same_jobs() {
+    for (level, expected) in [(4, None), (5, Some(Code::IdempotencyMismatch))] {
+        let mut rig = Rig::new();
+        rig.level = level;
+        let batch = create(&mut rig, OnDead::Hold);
+        rig.enqueue(vec![child(batch, 0)]);
+        let other_payload = NewJob {
+            batch: Some((batch, 0)),
+            ..job("other")
+        };
+        let other_files = NewJob {
+            inputs: vec![cache::file(1)],
+            ..child(batch, 0)
+        };
+        let enqueue = |job| Command::Enqueue {
+            queue: name("q"),
+            jobs: vec![job],
+        };
+        let with_join = |queue, payload| Command::CreateBatch {
+            queue: name("q"),
+            join: Some((name(queue), job(payload))),
+            on_dead: OnDead::Hold,
+            key: Some(text("film")),
+        };
+        for (command, expected) in [
+            (enqueue(child(batch, 0)), None),
+            (enqueue(other_payload), expected),
+            (enqueue(other_files), expected),
+            (with_join("joins", "join"), None),
+            (with_join("joins", "other"), expected),
+            (with_join("other", "join"), expected),
+        ] {
+            assert_eq!(rig.run(command).err().map(|error| error.code), expected);
+        }
+    }
+}
+
+#[test]
 fn an_index_has_one_job_and_a_sealed_batch_accepts_no_other() {
     let mut rig = Rig::new();
     let batch = create(&mut rig, OnDead::Hold);

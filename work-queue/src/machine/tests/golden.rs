@@ -455,7 +455,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
 
 /// Returns a machine with a row of each kind and a job in each state.
 fn inhabited() -> Rig {
-    let mut rig = Rig::new();
+    let mut rig = at_level_4();
     let created = rig.run(Command::CreateBatch {
         queue: name("q"),
         join: Some((name("joins"), job("join"))),
@@ -561,7 +561,7 @@ fn commands_replies_and_snapshots_have_the_encoding_of_the_first_release() {
 
 #[test]
 fn the_additions_of_level_3_keep_their_encoding() {
-    let (mut out, mut rig) = (String::new(), Rig::new());
+    let (mut out, mut rig) = (String::new(), at_level_4());
     let mut spec = edition::spec(serde_json::json!([
         {"name": "a", "queue": "q", "shell": "s", "publish": true, "cache": true, "params": {"n": "1"},
             "image": "i", "resources": {"cpu": "2", "memory": "4Gi", "gpu": 0},
@@ -662,7 +662,7 @@ fn the_additions_of_level_3_keep_their_encoding() {
 #[test]
 fn the_additions_of_level_4_keep_their_encoding() {
     let mut out = String::new();
-    let mut rig = Rig::new();
+    let mut rig = at_level_4();
     let suspect = NewJob {
         max_attempts: Some(2),
         ..job("isolated")
@@ -742,7 +742,7 @@ fn the_additions_of_level_4_keep_their_encoding() {
 
 #[test]
 fn an_evicted_entry_keeps_its_encoding() {
-    let (mut out, mut rig) = (String::new(), Rig::new());
+    let (mut out, mut rig) = (String::new(), at_level_4());
     rig.put_pipeline(PipelineSpec {
         cache_max_bytes: Some(0),
         ..cache::spec()
@@ -767,6 +767,50 @@ fn an_evicted_entry_keeps_its_encoding() {
     };
     line(&mut out, "command", &clean);
     compare("golden_level_4_cache.txt", out, rig);
+}
+
+#[test]
+fn the_additions_of_level_5_keep_their_encoding() {
+    let mut out = String::new();
+    let mut rig = Rig::new();
+    rig.level = 5;
+    let stages = serde_json::json!([{"name": "a", "queue": "q"}]);
+    rig.put_pipeline(pipelines::spec(stages));
+    let new = NewRun {
+        environment: Some(environment::environment("a", 'a')),
+        retention_ms: Some(60_000),
+        ..NewRun::new(pipelines::items("x y"))
+    };
+    line(&mut out, "run", &new);
+    let (run, _) = rig.start(new).unwrap();
+    let resume = Command::ResumeRun {
+        pipeline: name("p"),
+        run,
+        from: None,
+        key: None,
+        environment: Some(environment::environment("a", 'b')),
+    };
+    line(&mut out, "command", &resume);
+    rig.run(resume).unwrap();
+    let lease = rig.lease_one();
+    line(&mut out, "lease", &lease);
+    let item = emitted::with_file("quorate/c/jobs/j/1.tree/0/a/b", 'c');
+    rig.emit(lease.id, 0, vec![item]).unwrap();
+    let done = cache::completion(CacheAction::Bypass, 0, 2);
+    rig.settle(lease.id, Settlement::Complete(done)).unwrap();
+    let declined = Settlement::Fail(Failure::declined("r"));
+    let lease = rig.lease_one();
+    rig.settle(lease.id, declined).unwrap();
+    line(&mut out, "answer", &rig.run_view(run));
+    compare("golden_level_5.txt", out, rig);
+}
+
+/// Returns a rig that writes the rows of version 0.1.3.
+fn at_level_4() -> Rig {
+    Rig {
+        level: 4,
+        ..Rig::new()
+    }
 }
 
 /// Compares these lines and a snapshot of the rig with a fixture.

@@ -10,7 +10,10 @@ mod batches;
 mod blobs;
 mod cache;
 mod control;
+mod differences;
 mod edition;
+mod emitted;
+mod environment;
 mod events;
 mod golden;
 mod handovers;
@@ -181,8 +184,7 @@ impl Rig {
 
     pub(super) fn ask(&self, query: Query) -> Result<Answer, Error> {
         let leader = QueueLeaderState::new(&self.machine, MonoInstant(0));
-        self.machine
-            .query(&leader, self.now, QueueStateMachine::LEVEL, query)
+        self.machine.query(&leader, self.now, self.level, query)
     }
 
     /// Applies the ticks that a new leader proposes, until none is due.

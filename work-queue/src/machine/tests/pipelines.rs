@@ -545,6 +545,7 @@ pub(super) fn resume(rig: &mut Rig, run: RunId, from: Option<&str>) -> Result<Re
         run,
         from: from.map(name),
         key: None,
+        environment: None,
     })
 }
 

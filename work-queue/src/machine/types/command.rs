@@ -5,6 +5,7 @@
 
 use super::blobs::{BlobSettings, BlobUsage};
 use super::cache::CacheNote;
+use super::environment::RunEnvironment;
 use super::ids::{BatchId, JobId, LeaseId, RunId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
 use super::pipeline::PipelineSpec;
@@ -13,6 +14,7 @@ use super::resources::Resources;
 use super::run::{Handover, Item, NewRun};
 use super::schedule::Schedule;
 use bytes::Bytes;
+use quorate_core::fixed_words::DECLINED;
 use quorate_core::machine::Growth;
 use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
@@ -108,6 +110,12 @@ impl Failure {
             retry: false,
             ..Self::new(error)
         }
+    }
+
+    /// Returns the failure of a worker that can run no job of this stage in this run. It counts as a release, and the run shows the
+    /// reason in [`StageView::declined`](super::StageView::declined).
+    pub fn declined(reason: &str) -> Self {
+        Self::new(format!("{DECLINED}{reason}")).uncounted()
     }
 
     /// Returns the same failure, but its attempt counts as a release.
@@ -307,12 +315,13 @@ pub enum Command {
         usage: Option<BlobUsage>,
     },
     /// Moves an unfinished run to the current version of its pipeline, and makes its dead jobs ready again. With `from`, that stage and
-    /// the later ones are repeated. `key` replaces the key of the run.
+    /// the later ones are repeated. `key` and `environment` replace those of the run.
     ResumeRun {
         pipeline: Name,
         run: RunId,
         from: Option<Name>,
         key: Option<Arc<str>>,
+        environment: Option<RunEnvironment>,
     },
     /// Removes a limited number of the cached results of a pipeline, of its final runs and of their jobs. Replies with the count 0
     /// once none is left.

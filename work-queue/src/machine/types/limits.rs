@@ -125,6 +125,8 @@ pub const GROUP_MAX: u32 = 1_000;
 pub const RUN_RETENTION_MS: u64 = 86_400_000;
 /// Maximum number of parameters of a stage, and of those that a run overrides.
 pub const PARAMS_MAX: usize = 64;
+/// Maximum size of the environment of a run, which is enough for about 2,500 scripts. It shares a log entry with the first items.
+pub const ENVIRONMENT_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of declared files in all stages. Their references are a part of the definition.
 pub const DECLARED_FILES_MAX: usize = 128;
 /// How long a cached result is stored after its last use, if its pipeline does not set `cache_retention_ms`.

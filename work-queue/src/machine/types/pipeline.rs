@@ -67,7 +67,7 @@ pub struct Stage {
     /// The program and its arguments, for workers. The cluster only stores them.
     #[serde(default)]
     pub command: Vec<String>,
-    /// The URL that workers call instead of a command. The cluster only stores it.
+    /// The URL that workers call instead of a command. The cluster only stores it, without its login.
     pub http: Option<String>,
     /// The label by which a filter, splitter or sharder decides. Without it, the jobs of a filter or splitter decide, and a
     /// sharder uses the content of the item.
@@ -75,7 +75,7 @@ pub struct Stage {
     /// A filter keeps the items whose label has one of these values. If there are none, it keeps all items that have the label.
     #[serde(default)]
     pub values: Vec<String>,
-    /// The exit code with which the command of a filter drops its item.
+    /// The exit code with which the command of a filter drops its item. A filter with a command needs it.
     #[serde(default, deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 255))]
     pub drop_exit_code: Option<u32>,
@@ -124,6 +124,22 @@ pub struct Stage {
     /// is then in the key of each job.
     #[serde(default)]
     pub keep_times: bool,
+    #[serde(skip)]
+    pub(crate) cache_origin: CacheOrigin,
+}
+
+/// Where the value of [`Stage::cache`] comes from. It is neither stored nor sent, so it must not make two stages differ.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+pub(crate) enum CacheOrigin {
+    #[default]
+    Definition,
+    Default,
+}
+
+impl PartialEq for CacheOrigin {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 /// The groups of a join.
@@ -341,6 +357,7 @@ impl Stage {
             resources: None,
             bash: None,
             keep_times: false,
+            cache_origin: CacheOrigin::Definition,
         }
     }
 
@@ -378,6 +395,13 @@ impl Stage {
     #[doc(hidden)]
     pub fn param_variable(name: &str) -> String {
         format!("WORK_PARAM_{}", name.to_ascii_uppercase().replace('-', "_"))
+    }
+
+    /// Whether the definition itself says `cache = true`. Only the process that has checked the definition can tell this from the
+    /// default.
+    #[doc(hidden)]
+    pub fn asks_for_cache(&self) -> bool {
+        self.cache == Some(true) && matches!(self.cache_origin, CacheOrigin::Definition)
     }
 
     /// Whether the stage has a command or a URL.

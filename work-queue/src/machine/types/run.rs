@@ -1,5 +1,6 @@
 //! The runs of pipelines, and their items.
 
+use super::environment::RunEnvironment;
 use super::ids::{JobId, RunId};
 use super::job::{Blob, blobs_bytes, labels_bytes};
 use super::pipeline::StageKind;
@@ -29,12 +30,12 @@ pub struct Item {
 }
 
 impl Item {
-    /// The label with the path of the input file from which an item comes. Like all labels, it is inherited.
+    /// The label with the path of the input file from which an item comes. That of a directory ends with a slash. Like all labels, it is inherited.
     pub const INPUT: &str = "quorate.input";
     /// The label with the common directory of the input files of a run, if they are in several directories.
     pub const INPUT_ROOT: &str = "quorate.input_root";
-    /// The label with the modification time of the input file, in seconds since 1970 with up to nine decimals. Only a pipeline with
-    /// [`Stage::keep_times`](super::Stage::keep_times) needs it.
+    /// The label with the modification time of the input file, in seconds since 1970 with up to nine decimals. It is in the key of a job
+    /// only with [`Stage::keep_times`](super::Stage::keep_times), and does not count toward the limit on labels.
     pub const INPUT_TIME: &str = "quorate.input_time";
 
     /// Whether a label describes the input file. Users do not set such a label, so it does not count toward the limit of an emitted
@@ -102,6 +103,10 @@ pub struct NewRun {
     /// The client's list of the files that the run does not need in the blob store. Workers read it.
     #[doc(hidden)]
     pub absent_files: Option<Blob>,
+    /// The scripts that its workers must have, and the locale of their commands. A run that exists already keeps its own.
+    pub environment: Option<RunEnvironment>,
+    /// How long the run is stored once it is final, instead of the retention of its pipeline.
+    pub retention_ms: Option<u64>,
 }
 
 impl NewRun {
@@ -154,6 +159,9 @@ pub struct StageInfo {
     /// Whether the job must run even if the cache has its result.
     #[serde(default)]
     pub forced: bool,
+    /// Increases when the run gets another environment, and is 0 if it has had none.
+    #[serde(default)]
+    pub environment: u64,
 }
 
 /// State of a run.
@@ -228,6 +236,8 @@ pub struct RunView {
     /// See [`NewRun::absent_files`]. A final run has none.
     #[doc(hidden)]
     pub absent_files: Option<Blob>,
+    /// See [`NewRun::environment`]. A final run has none.
+    pub environment: Option<RunEnvironment>,
 }
 
 /// A stage in a run.
@@ -265,6 +275,15 @@ pub struct StageView {
     /// Whether a result was not cached because its worker did not know the digest of its image.
     #[serde(default)]
     pub unpinned: bool,
+    /// The running workers that return its jobs because they cannot run them, each with its reason.
+    #[serde(default)]
+    pub declined: BTreeMap<String, String>,
+    /// Whether its jobs wait, and all workers that could lease them are in `declined`.
+    #[serde(default)]
+    pub is_declined: bool,
+    /// One bit for each part of the recipe in which the jobs differ that were completed since the last resume.
+    #[serde(default)]
+    pub mixed_parts: u32,
 }
 
 /// An item that a run stores: a result, or the input of a join or reduce job.

@@ -377,6 +377,10 @@ pub struct QueueView {
     pub is_dead_letter_queue: bool,
     /// The cluster to which the queue has moved, until it is resumed here.
     pub moved_to: Option<Arc<str>>,
+    /// Differs after the queue is created again, or restored from a backup. It is 0 below machine level 5, and in lists.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub id: u64,
 }
 
 /// State of a batch.

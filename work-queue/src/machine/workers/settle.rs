@@ -22,8 +22,8 @@ use crate::machine::state::outcome::{CompletionRow, FailureRow};
 use crate::machine::state::rows::{Job, JobFlags};
 use crate::machine::state::store::{Ctx, QueueStateMachine};
 use crate::machine::types::{
-    AttemptOutcome, CacheAction, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle,
-    Settled, Settlement, Sharing, State,
+    AttemptOutcome, CacheAction, Event, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled,
+    Settlement, Sharing, State,
 };
 use quorate_core::error::Error;
 use quorate_core::value::Values;
@@ -154,11 +154,14 @@ impl QueueStateMachine {
                 }
                 self.resolve_reuse(id, &mut settlement);
                 if let Settlement::Complete(done) = &settlement
-                    && let Some(error) = self.invalid_handover(self.job(id), done)
+                    && let Some(failure) = self.failed_handover(self.job(id), lease, done)
                 {
-                    let failure = Settlement::Fail(Failure::new(error));
-                    self.end_lease(ctx, lease, LeaseEnd::Settled(failure));
+                    let error = Arc::clone(&failure.error);
+                    self.end_lease(ctx, lease, LeaseEnd::Settled(Settlement::Fail(failure)));
                     bail!(InvalidArgument, "the attempt has failed: {error}");
+                }
+                if let Some(session) = self.live_grant(lease).map(|grant| grant.session) {
+                    self.record_differences(ctx, (id, session), &settlement);
                 }
                 let end = self.settle_with_cache(ctx, id, settlement);
                 self.end_lease(ctx, lease, end);

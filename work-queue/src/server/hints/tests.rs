@@ -43,6 +43,7 @@ fn healthy(step: u64) -> Observed {
         dead_removed_at: None,
         is_dead_letter_queue: false,
         moved_to: None,
+        id: 0,
         name: name.clone(),
         settings: Settings {
             max_jobs: 10_000,

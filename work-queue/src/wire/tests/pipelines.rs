@@ -8,7 +8,7 @@ prop_compose! {
         (path, emitted, drop_exit_code) in any::<(Vec<u32>, u32, Option<u32>)>(), (edition, forced) in any::<(Option<u32>, bool)>(),
     ) -> Box<StageInfo> {
         let (run, kind) = (RunId(run), StageKind::Filter);
-        Box::new(StageInfo { pipeline, version, run, name, kind, path, emitted, drop_exit_code, edition, forced })
+        Box::new(StageInfo { pipeline, version, run, name, kind, path, emitted, drop_exit_code, edition, forced, environment: version })
     }
 }
 
@@ -73,14 +73,16 @@ proptest! {
         };
         let item = Item { payload, payload_is_json: flag, inputs, labels };
         let items = || vec![item.clone()];
+        let environment = flag.then(|| RunEnvironment { scripts: [(word.to_string(), params.clone())].into(), variables: params.clone() });
         let new = NewRun {
             key: key.clone(), items: items(), open: flag, fingerprint: Some(a), key_window_ms: Some(b), traceparent: None,
             params: params.clone(), from: Some(other.clone()), again: !flag, absent_files: item.inputs.first().cloned(),
+            environment: environment.clone(), retention_ms: Some(c),
         };
         check_method::<_, pb::PutPipelineRequest>(Command::PutPipeline { pipeline: name(), spec: spec.clone().into() });
         check_method::<_, pb::StartRunRequest>(Command::StartRun { pipeline: name(), run: new.into() });
         check_method::<_, pb::FeedRunRequest>(Command::FeedRun { pipeline: name(), run, first, items: items(), close: flag });
-        check_method::<_, pb::ResumeRunRequest>(Command::ResumeRun { pipeline: name(), run, from: Some(other.clone()), key: key.clone() });
+        check_method::<_, pb::ResumeRunRequest>(Command::ResumeRun { pipeline: name(), run, from: Some(other.clone()), key: key.clone(), environment: environment.clone() });
         check_method::<_, pb::EmitRequest>(Command::Emit { lease, session: Some(SessionId(a)), first, items: items() });
         check_method::<_, pb::StartRunResponse>(Reply::Run(run, flag));
         let from = Some(ItemPosition(first, vec![limit, 0]));
@@ -95,11 +97,12 @@ proptest! {
         let stages = vec![StageView {
             name: other, kind, queue: Some(name()), state: StageState::Held, items_in: a, items_out: b, dropped: c, counts,
             skipped: d, dead_jobs: vec![job], per_second: 0.5, eta_ms: Some(a), cached: b, mixed: flag, unpinned: !flag,
+            declined: params.clone(), is_declined: flag, mixed_parts: limit,
         }];
         let view = RunView {
             id: run, pipeline: name(), version: a, key, state: RunState::Held, items: first, open: flag, stages, created,
             finished: None, eta_ms: Some(b), revision: c, requested: Some(created), fingerprint: Some(d), params,
-            absent_files,
+            absent_files, environment,
         };
         check_method::<_, pb::ListRunsResponse>(Answer::Runs(vec![view], Some(run)));
     }

@@ -128,6 +128,10 @@ impl Engine {
         } else if self.slots.are_shared {
             self.waiting.push_back((id, release_at));
         } else {
+            // Each open request would receive the job again. Only the end of the stream withdraws them.
+            if self.requested > 0 && self.unusable_slots() == self.worker.slots {
+                self.close_stream();
+            }
             self.release(id);
         }
     }

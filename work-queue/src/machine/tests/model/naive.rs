@@ -85,6 +85,8 @@ pub(super) struct ModelBatch {
     key: Option<Arc<str>>,
     pub(super) on_dead: OnDead,
     join: Option<(usize, NewJob)>,
+    /// The queue and the payload of the join job, also after it was enqueued.
+    pub(super) first_join: Option<(usize, Bytes)>,
     pub(super) expected: Option<u32>,
     pub(super) state: BatchState,
     pub(super) fired: Option<JobId>,
@@ -165,6 +167,14 @@ impl Naive {
         queue: usize,
         jobs: &[NewJob],
     ) -> Expected<Vec<Option<JobId>>> {
+        let contradicts = |job: &NewJob, kept: &NewJob| {
+            job.batch.is_some() && kept.batch == job.batch && kept.payload != job.payload
+        };
+        for kept in &self.jobs {
+            if jobs.iter().any(|job| contradicts(job, &kept.new)) {
+                return Err(Code::IdempotencyMismatch);
+            }
+        }
         let mut known = Vec::new();
         let mut new = Vec::new();
         for (n, job) in jobs.iter().enumerate() {
@@ -765,6 +775,9 @@ impl Naive {
             incarnation,
             key,
             on_dead,
+            first_join: join
+                .as_ref()
+                .map(|(queue, job)| (*queue, job.payload.clone())),
             join,
             expected: None,
             state: BatchState::Open,

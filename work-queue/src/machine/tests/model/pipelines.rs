@@ -3,12 +3,13 @@
 //! The model is a function from the input of a run to the items of each stage. It knows no jobs, attempts or rounds. The machine
 //! must arrive at the same items, whatever the order of leases, failures, repeated requests and restored snapshots.
 
+use super::super::environment::environment;
 use super::super::pipelines::{PIPELINE, item, text_of};
 use super::super::*;
 use proptest::prelude::*;
 use quorate_core::hash;
 use quorate_core::types::number_of;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The path of an item, its text, and the value of its label `k`.
 type Entry = (Vec<u32>, String, Option<String>);
@@ -257,6 +258,8 @@ struct Driver {
     /// The job for each item, and the items that it has received. Reduce jobs are not listed.
     jobs: BTreeMap<Place, (JobId, Vec<Entry>)>,
     skipped: BTreeMap<Place, usize>,
+    /// The leases that have sent items.
+    senders: BTreeSet<LeaseId>,
 }
 
 impl Driver {
@@ -300,14 +303,18 @@ impl Driver {
                 );
             }
             Step::Lease => drop(self.lease()),
-            Step::Emit(back, len) => self.emit(back, len),
+            Step::Emit(back, len) => {
+                self.emit_others(back);
+                self.emit(back, len);
+            }
             Step::Complete(back) => self.complete(back),
             Step::Fail(back, retry) => {
                 if let Some((lease, ..)) = self.nth(back) {
                     let failure = Failure {
                         retry,
                         delay_ms: Some(0),
-                        ..Failure::new("e")
+                        uncounted: false,
+                        ..Failure::declined("e")
                     };
                     drop(self.rig.settle(lease.id, Settlement::Fail(failure)));
                 }
@@ -372,6 +379,7 @@ impl Driver {
             run,
             from: self.spec.stages.get(from).map(|it| it.name.clone()),
             key: Some(text(&format!("key-{from}"))),
+            environment: (from < 4).then(|| environment("s0", 'b')),
         });
         let after = rows(&self.rig);
         let is_kept = |place: &Place| before[place.0].repeated == after[place.0].repeated;
@@ -432,7 +440,20 @@ impl Driver {
         if let Some((lease, text, stage)) = self.nth(back) {
             let items = emitted(&stage, &text).into_iter().take(len);
             let items = items.map(|(text, label)| to_item(&text, label.as_deref()));
+            self.senders.extend((len > 0).then_some(lease.id));
             drop(self.rig.emit(lease.id, 0, items.collect()));
+        }
+    }
+
+    /// Begins an attempt with other items than the job has emitted, which the machine must reject.
+    fn emit_others(&mut self, back: usize) {
+        let Some((lease, ..)) = self.nth(back) else {
+            return;
+        };
+        let emitted = lease.stage.as_ref().unwrap().emitted as usize;
+        if emitted > 0 && !self.senders.contains(&lease.id) {
+            let others = vec![to_item("other", None); emitted + 1];
+            self.rig.emit(lease.id, 0, others).unwrap_err();
         }
     }
 
@@ -545,6 +566,7 @@ pub(super) fn check_on(mut rig: Rig, (spec, count, steps): Case) -> Rig {
     let new = NewRun {
         open: true,
         key: Some(text("key")),
+        environment: Some(environment("s0", 'a')),
         ..NewRun::default()
     };
     rig.put_pipeline(spec.clone());
@@ -556,6 +578,7 @@ pub(super) fn check_on(mut rig: Rig, (spec, count, steps): Case) -> Rig {
         leases: Vec::new(),
         jobs: BTreeMap::new(),
         skipped: BTreeMap::new(),
+        senders: BTreeSet::new(),
     };
     steps.iter().for_each(|step| driver.step(step));
     driver.finish();

@@ -151,8 +151,13 @@ impl Pair {
             rules.depends_on = spec.depends_on.iter().filter_map(dependency).collect();
             rules.depends_on.dedup_by_key(|dependency| dependency.id);
         }
+        // Many children that are sent again have the same payload.
+        let payload = match batch {
+            Some(_) => format!("{:100}", spec.priority % 2),
+            None => format!("{spec:?}"),
+        };
         NewJob {
-            payload: Bytes::from(format!("{spec:?}")),
+            payload: payload.into(),
             priority: spec.priority,
             not_before: spec.delay.map(|ms| self.rig.now.saturating_add_ms(ms)),
             dedupe_key: spec.key.map(|key| text(&format!("k{key}"))),
@@ -567,8 +572,21 @@ impl Pair {
             on_dead,
             key: key.clone(),
         };
+        let first = attaches.and_then(|id| self.model.batch(id).cloned());
+        let requested = join
+            .as_ref()
+            .map(|(queue, job)| (*queue, job.payload.clone()));
+        let differs = first
+            .as_ref()
+            .is_some_and(|first| requested.is_some() && first.first_join != requested);
+        // A join job cannot be compared after its removal, which can take several log entries.
+        let has_fired = first.is_some_and(|first| first.fired.is_some());
         match self.run(command) {
-            Ok(Reply::Batch(id, true)) => assert_eq!(Some(id), attaches),
+            Ok(Reply::Batch(id, true)) => {
+                assert_eq!(Some(id), attaches);
+                assert!(!differs || has_fired);
+            }
+            Err(error) if error.code == Code::IdempotencyMismatch => assert!(differs || has_fired),
             Ok(Reply::Batch(id, false)) => {
                 assert_eq!((attaches, is_rejected), (None, false));
                 self.batches.push(id);
