@@ -7,6 +7,7 @@ mod event;
 mod hashes;
 mod input_time;
 mod manage;
+mod order;
 mod results;
 mod run;
 mod runner;
@@ -24,6 +25,8 @@ pub mod failures;
 pub mod inputs;
 #[doc(hidden)]
 pub mod local;
+#[doc(hidden)]
+pub mod value;
 #[doc(hidden)]
 pub mod watch_dir;
 

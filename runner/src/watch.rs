@@ -3,7 +3,7 @@
 use crate::choice::is_stuck;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
-use crate::failures::{FailureWatcher, dead_jobs, job_name, skip_dead_jobs};
+use crate::failures::{DeclineWatcher, FailureWatcher, dead_jobs, job_name, skip_dead_jobs};
 use crate::runner::Runner;
 use quorate_core::error::{Hint, Reason};
 use quorate_core::text::on_one_line;
@@ -30,7 +30,7 @@ pub(crate) struct WatchOptions {
     pub(crate) keeps_going: bool,
 }
 
-/// Waits until a run is completed, and returns `None`. If only dead jobs are left, it returns an error that describes them.
+/// Waits until a run is completed, and returns `None`. If the run cannot progress, it returns an error with the cause.
 pub(crate) async fn watch(
     runner: &Runner,
     run: &Run,
@@ -46,6 +46,7 @@ pub(crate) async fn watch(
         dead_warnings: 0,
         waits: BTreeMap::new(),
     };
+    let mut declines = DeclineWatcher::new(runner.is_local(), &options.file);
     let mut revision = None;
     let mut changed_at = Instant::now();
     loop {
@@ -59,6 +60,14 @@ pub(crate) async fn watch(
         }
         if view.state.is_final() {
             return Err(Error::refused(format!("run {} is {}", view.id, view.state)));
+        }
+
+        for line in declines.new_lines(&view) {
+            events.notice(line);
+        }
+        if let Some(error) = declines.failure(&view) {
+            watcher.report_counts(true);
+            return Ok(Some(error));
         }
 
         // After an outage, the next round skips the jobs.

@@ -15,7 +15,9 @@ use lack::Reports;
 use quorate_core::error::Hint;
 use quorate_core::fixed_words::{Lack, lack_in};
 use quorate_core::text::on_one_line;
-use quorate_runner::failures::{check_no_dead_jobs, is_stuck, skip_dead_jobs};
+use quorate_runner::failures::{
+    DeclineWatcher, check_no_dead_jobs, disagreement, is_stuck, skip_dead_jobs,
+};
 use quorate_work_queue::Queue;
 use quorate_work_queue::jobs::{AttemptOutcome, JobFilter, State};
 use quorate_work_queue::pipelines::{Run, RunId, RunState, RunView, StageInfo, StageView};
@@ -33,9 +35,9 @@ const JOBS_EXAMINED_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct WatchOptions {
-    /// Exit with 1 once only dead jobs are left, instead of waiting for their retry
-    #[arg(long)]
-    exit_when_held: bool,
+    /// Exit with 1 once only dead jobs are left, which is the default
+    #[arg(long = "exit-when-held", id = "exit_when_held")]
+    _exit_when_held: bool,
     /// Complete the run without its dead jobs, name them, and exit with 1
     #[arg(long)]
     keep_going: bool,
@@ -64,8 +66,7 @@ impl Mode {
 }
 
 impl WatchOptions {
-    /// Watches a run, of which `first` is a recent state. By default, a run in a cluster that is held by a dead job waits for an
-    /// operator, so the command continues to watch it.
+    /// Watches a run, of which `first` is a recent state, until it ends or cannot progress.
     pub(crate) async fn watch(
         &self,
         to: &Connection,
@@ -73,8 +74,13 @@ impl WatchOptions {
         mode: Mode,
         output: Output,
     ) -> Outcome {
-        let following = self.follow(to, (run, first), mode, output, || async { None });
+        let following = self.follow(to, (run, first), mode, output);
         Box::pin(following).await?.map_or(Ok(()), Err)?;
+        let view = run.view().await?;
+        if let Some(cause) = disagreement(&view, first.environment.as_ref()) {
+            let problem = format!("the results of run {} are outdated: {cause}", view.id);
+            return Err(Failure::refused(problem));
+        }
         self.check_completed(to, run, output).await
     }
 
@@ -99,20 +105,20 @@ impl WatchOptions {
             })
     }
 
-    /// Like [`Self::watch`], but the failure for a held run is its result. If it waits for an operator instead, it calls
-    /// `when_stuck` each time that only dead jobs are left, and shows the text that this returns.
-    pub(super) async fn follow<F: Future<Output = Option<String>>>(
+    /// Like [`Self::watch`], but the failure for a run that cannot progress is its result.
+    pub(super) async fn follow(
         &self,
         to: &Connection,
         (run, first): (&Run, &RunView),
         mode: Mode,
         output: Output,
-        when_stuck: impl Fn() -> F,
     ) -> Outcome<Option<Failure>> {
         let is_local = mode == Mode::Local;
         let queue = &to.queue;
-        let (mut log, mut holder, mut stuck_at) = (Log::default(), None, None::<u64>);
-        let mut failures = Failures::new(&to.runner(), output, !is_local && !self.keep_going);
+        let mut log = Log::default();
+        let mut obstacle = None;
+        let mut failures = Failures::new(&to.runner(), output);
+        let mut declines = DeclineWatcher::new(is_local, release::file());
         let mut reports = Reports::default();
         let get = async |previous: Option<&RunReport>| {
             if previous.is_some() {
@@ -130,17 +136,14 @@ impl WatchOptions {
             // The cluster creates the jobs of a reduce stage and of a retry in steps, so a single view proves nothing.
             let is_unchanged = previous.is_some_and(|it| it.view.revision == view.revision);
             let has_stopped = is_unchanged && is_stuck(view) && !self.keep_going;
-            let gives_up = (self.exit_when_held || is_local) && has_stopped;
-            let is_end = view.state.is_final() || gives_up;
+            let declined = declines.failure(view).map(Failure::from);
+            let is_end = view.state.is_final() || has_stopped || declined.is_some();
             let mut notice = Box::pin(failures.next(&report, is_end)).await;
-            if has_stopped
-                && !gives_up
-                && stuck_at.replace(view.revision) != Some(view.revision)
-                && let Some(text) = when_stuck().await
-            {
-                notice += &text;
+            for line in declines.new_lines(view) {
+                notice += &format!("{line}\n");
             }
-            holder = failures.first_dead().filter(|_| gives_up);
+            let holder = failures.first_dead().filter(|_| has_stopped);
+            obstacle = holder.map(|job| held(first, job, mode)).or(declined);
             let (mut waiting, lacks) = waiting(queue, view).await;
             // The workers of a local run are still checking their images.
             waiting.retain(|reason| !is_local || lack_in(reason) != Some(Lack::Workers));
@@ -163,8 +166,8 @@ impl WatchOptions {
             // The workers of a local run handle the signals.
             Ok(()) = tokio::signal::ctrl_c(), if !is_local => Err(mode.interrupted(first)),
         };
-        match holder {
-            Some(job) => Ok(Some(held(first, job, mode))),
+        match obstacle {
+            Some(failure) => Ok(Some(failure)),
             None => outcome.map(|()| None),
         }
     }
@@ -192,7 +195,8 @@ impl Log {
 /// Returns the reason for each stage that makes no progress, and the stages among them that lack their workers.
 async fn waiting(queue: &Queue, view: &RunView) -> (Vec<String>, BTreeMap<Name, Lack>) {
     let (mut reasons, mut lacks) = (Vec::new(), BTreeMap::new());
-    for stage in &view.stages {
+    // The workers that decline a stage have their own lines.
+    for stage in view.stages.iter().filter(|stage| !stage.is_declined) {
         let found = [
             idle(queue, stage).await,
             returned(queue, view.id, stage).await,

@@ -174,8 +174,7 @@ impl JobHandler {
                 attempt.end(dir, result).await
             }
             Runner::Http(endpoint, None) => {
-                let recorder = keyed.and_then(|job| job.recorder.as_ref());
-                Box::pin(endpoint.run(&self.queue, lease, context, recorder)).await
+                Box::pin(endpoint.run(&self.queue, lease, context, keyed)).await
             }
         }
     }
@@ -207,7 +206,7 @@ impl JobHandler {
 #[async_trait]
 impl Handler for JobHandler {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        // A command finds the large `result.json` of an earlier command among its input files. An endpoint receives it as the body.
+        // The large `result.json` of an earlier command is fetched with the inputs of a command, so that it is never in memory.
         let is_payload = match self.runner {
             Runner::Command(_) => is_value,
             Runner::Http(..) => is_value_or_command_result,

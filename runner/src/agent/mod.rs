@@ -5,13 +5,14 @@
 //!
 //! The command is an argument vector from the agent's configuration, never a shell command and never part of the
 //! payload. It runs in a separate directory, which is removed afterwards. Of the agent's environment, it receives only
-//! `PATH`, `HOME`, `LANG` and `TMPDIR`, and the variables in [`Config::env`] and [`Config::secrets`]. The job adds these:
+//! `PATH`, `HOME`, `TMPDIR`, `LANG`, `LC_*` and `TZ`, and the variables in [`Config::env`] and [`Config::secrets`]. In a pipeline, the
+//! run decides the locale and the time zone. The job adds these:
 //!
 //! | Variable | Content |
 //! |---|---|
 //! | `WORK_ITEM_FILE` | file with the payload |
 //! | `WORK_INPUT_DIR` | the input files, each named by the last segment of its name in the blob store (`INDEX-NAME` for a name that occurs again) |
-//! | `WORK_OUTPUT_DIR` | directory for output files, which are stored as blobs if the command exits with 0; `result.json` (up to 64 KiB, or 512 KiB outside a pipeline if there is no blob store) becomes the result, without white space between its tokens |
+//! | `WORK_OUTPUT_DIR` | directory for output files, which are stored as blobs if the command exits with 0; `result.json` (up to 512 KiB if there is no blob store) becomes the result, without white space between its tokens |
 //! | `WORK_PROGRESS_FILE` | file for progress: lines `done/total unit message`, JSON objects, or the output of ffmpeg's `-progress` |
 //! | `WORK_CHECKPOINT_DIR` | directory for checkpoint files, which are saved while the command runs and when it fails or is stopped; the next attempt finds them there |
 //! | `WORK_MANIFEST_FILE` | for a join job: file with one JSON line for each child, by index |
@@ -26,6 +27,9 @@
 //! failed attempt. The exit code, the signal and the last 4 KiB of output are reported. The error ends with the last line
 //! of standard error, apart from a stack trace.
 //!
+//! If the command is `sh -eu -c SCRIPT` or `bash -euo pipefail -c SCRIPT`, as for `shell` and `bash` of a stage, a failure within
+//! a pipe or a substitution counts too, with the exit code of the failed command.
+//!
 //! After exit code 75, the job returns to the queue with a growing delay. The attempt does not count towards `max_attempts`. It
 //! counts as a release, and a job is dead after 1,000 releases. The same happens if the agent cannot start the command, for
 //! example because it cannot read the blob store.
@@ -38,11 +42,13 @@
 //! If SIGTERM, SIGINT or SIGHUP is sent to all processes of the agent, as systemd does, the job returns to the queue whatever the
 //! exit code is.
 
+mod agreement;
 mod attempt;
 mod cache;
 mod capture;
 mod cause;
 mod checkpoint;
+mod checks;
 mod command;
 mod config;
 mod declared;
@@ -55,7 +61,10 @@ mod handler;
 mod helper;
 mod http;
 mod image;
+mod intake;
+mod locale;
 mod manifest;
+mod mixed;
 mod output;
 mod pipeline;
 pub mod planted;
@@ -79,19 +88,21 @@ pub use checkpoint::restore_checkpoint;
 pub use config::{Config, EndpointOptions, JobExecutor, StdoutUse};
 pub use display::DisplayMode;
 pub use error::StartError;
-pub use files::{is_flattened, output_names, output_paths};
+pub use files::{output_names, output_paths};
 pub use forecast::{Forecast, Outlook, ResultItem, StageForecast};
 pub(crate) use helper::check_supervisor;
 pub use helper::init;
 #[doc(hidden)]
 pub use image::{Images, OwnImage, pinned_digest};
+pub(crate) use locale::Locale;
+pub use mixed::disagreement;
 pub use output::OutputObserver;
 pub use pipeline::{run_stages, run_stages_in};
 // For the fuzzer.
 #[doc(hidden)]
 pub use progress::parse::Parser as ProgressParser;
 pub use quorate_core::supervisor::{self, Helper};
-pub(crate) use scripts::{has_unchecked_pipe, undeclared_modules};
+pub(crate) use scripts::{Dependencies, DependencyKind, Subject, project_scripts};
 pub use scripts::{script_paths, undeclared_files};
 pub use secrets::{SecretError, Secrets};
 pub use shell::{JobShell, ShellRequest};
@@ -104,7 +115,7 @@ use http::Throttled;
 use quorate_work_queue::jobs::Bytes;
 use quorate_work_queue::pipelines::Item;
 use quorate_work_queue::workers::WorkerReport;
-use quorate_work_queue::{Queue, Worker};
+use quorate_work_queue::{Handler, Queue, Worker};
 use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -155,7 +166,7 @@ pub async fn run_in(
 async fn serve(
     queue: &Queue,
     config: Config,
-    handler: Throttled,
+    handler: impl Handler,
     shutdown: CancellationToken,
 ) -> Result<WorkerReport, StartError> {
     let drain = ShutdownTimes::new(&config).drain;

@@ -1,18 +1,21 @@
 //! An agent for the stages of a pipeline. It runs only the commands in its local file of the pipeline, and never one from the
 //! definition that the cluster stores.
 
+use super::agreement::Agreement;
 use super::display::ProgressDisplay;
 use super::http::{Endpoint, Throttled, monitor};
 use super::image::Containers;
+use super::intake::{Gated, Intake, Subject};
 use super::scripts::Scripts;
 use super::{Config, Images, JobExecutor, JobHandler, StartError, serve};
 use async_trait::async_trait;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::lock;
 use quorate_core::types::Name;
-use quorate_work_queue::internal::{Dispatcher, provides};
+use quorate_work_queue::internal::{Dispatcher, decline, provides};
 use quorate_work_queue::machine::{
-    Failure, Lease, PipelineSpec, PipelineView, Resources, RunId, Settlement, Stage, limits,
+    Failure, Lease, PipelineSpec, PipelineView, Resources, RunEnvironment, RunId, Settlement,
+    Stage, limits,
 };
 use quorate_work_queue::workers::WorkerReport;
 use quorate_work_queue::{Context, Handler, Queue};
@@ -52,7 +55,12 @@ pub async fn run_stages_in(
         .into());
     }
     config.provides = provides(spec, &stages, config.provides)?;
-    config.provides = with_commands(config.provides, pipeline, &stages);
+    let stored = shutdown
+        .run_until_cancelled(queue.pipeline(pipeline.as_str(), None))
+        .await;
+    let mut stored_stages = stored.iter().flatten().flat_map(|view| &view.spec.stages);
+    let stores_login = stored_stages.any(Stage::has_login);
+    config.provides = with_commands(config.provides, pipeline, &stages, stores_login);
     let display = Arc::new(ProgressDisplay::new(config.display));
     let (mut dispatcher, mut queues) = (Dispatcher::new(pipeline), BTreeMap::new());
     for &stage in &stages {
@@ -60,6 +68,7 @@ pub async fn run_stages_in(
             Some(url) => JobExecutor::Http(url.clone()),
             None => JobExecutor::Command(stage.command.iter().map(OsString::from).collect()),
         };
+        config.asks_for_cache = stage.asks_for_cache();
         if stage.image.is_none()
             && let Some(problem) = Scripts::new(&stage.command, dir, &config.env).problem()
         {
@@ -78,26 +87,30 @@ pub async fn run_stages_in(
             &shutdown,
         );
         let handler = handler.await.map_err(within)?;
+        let agreement = Arc::new(Agreement::new(stage, dir, &config));
+        let mut intake = Arc::default();
         if let Some(name) = &stage.queue {
             let served = queues.entry(name).or_insert_with(|| ServedQueue {
                 queue: handler.queue.clone(),
                 slots: config.slots,
                 endpoints: Vec::new(),
+                stages: Vec::new(),
+                intake: Arc::default(),
             });
             served.slots = slots_max.min(served.slots);
             served.endpoints.extend(handler.endpoint());
+            served.stages.push(Arc::clone(&agreement));
+            intake = Arc::clone(&served.intake);
         }
-        let handler = VersionCheck {
+        let handler = StageHandler {
             handler,
-            stage: stage.clone(),
+            agreement,
+            intake,
             checked: Mutex::default(),
         };
         dispatcher.add(stage, Arc::new(handler));
     }
-    match shutdown
-        .run_until_cancelled(queue.pipeline(pipeline.as_str(), None))
-        .await
-    {
+    match stored {
         Some(Ok(stored)) => {
             let check = |stored: &PipelineView| {
                 let is_served = |stage: &&Stage| {
@@ -126,7 +139,14 @@ pub async fn run_stages_in(
         // The pipeline is not stored yet, or the cluster is down. The first job of each stage causes the comparison.
         _ => {}
     }
-    Box::pin(serve_all(&queues, Arc::new(dispatcher), &config, &shutdown)).await
+    Box::pin(serve_all(
+        pipeline,
+        &queues,
+        Arc::new(dispatcher),
+        &config,
+        &shutdown,
+    ))
+    .await
 }
 
 /// A queue of the stages that an agent runs.
@@ -135,10 +155,13 @@ struct ServedQueue {
     queue: Queue,
     slots: usize,
     endpoints: Vec<Arc<Endpoint>>,
+    stages: Vec<Arc<Agreement>>,
+    intake: Arc<Intake>,
 }
 
 /// Runs a worker for each queue.
 async fn serve_all(
+    pipeline: &Name,
     queues: &BTreeMap<&Name, ServedQueue>,
     dispatcher: Arc<dyn Handler>,
     config: &Config,
@@ -151,6 +174,12 @@ async fn serve_all(
     let reports = monitor(&endpoints, config.status.clone(), |status| {
         let mut workers = Vec::new();
         for (name, served) in queues {
+            let supervising = served.intake.supervise(Subject {
+                queue: &served.queue,
+                pipeline,
+                worker: &config.worker,
+                stages: &served.stages,
+            });
             let config = Config {
                 queue: name.to_string(),
                 slots: served.slots,
@@ -161,7 +190,15 @@ async fn serve_all(
                 handler: Arc::clone(&dispatcher),
                 endpoints: served.endpoints.clone(),
             };
-            workers.push(serve(&served.queue, config, handler, shutdown.clone()));
+            let intake = Arc::clone(&served.intake);
+            let handler = Gated { handler, intake };
+            let serving = serve(&served.queue, config, handler, shutdown.clone());
+            workers.push(async {
+                tokio::select! {
+                    report = serving => report,
+                    never = supervising => match never {},
+                }
+            });
         }
         futures::future::try_join_all(workers)
     });
@@ -203,22 +240,37 @@ fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, 
 }
 
 /// Adds the resource that lists the commands of these stages, unless it would exceed the limits on resources. Without it, the
-/// cluster assumes that the worker knows all commands.
-fn with_commands(provides: Resources, pipeline: &Name, stages: &[&Stage]) -> Resources {
+/// cluster assumes that the worker knows all commands. The weak hash of a label would reveal the password in a URL, so it covers
+/// one only if an earlier version has stored it.
+fn with_commands(
+    provides: Resources,
+    pipeline: &Name,
+    stages: &[&Stage],
+    stores_login: bool,
+) -> Resources {
     if stages.len() > limits::RESOURCE_LABELS_MAX || provides.iter().len() >= limits::RESOURCES_MAX
     {
         return provides;
     }
     let mut commands: Vec<String> = stages
         .iter()
-        .map(|stage| stage.command_label(pipeline))
+        .map(|stage| stage.without_login().command_label(pipeline))
         .collect();
+    let mut older = Vec::new();
     for end in ["\n", "\r\n"] {
-        for stage in stages {
-            let label = label_without_edition(stage, pipeline, end);
-            if commands.len() < limits::RESOURCE_LABELS_MAX && !commands.contains(&label) {
-                commands.push(label);
-            }
+        older.extend(
+            stages
+                .iter()
+                .map(|stage| label_without_edition(&stage.without_login(), pipeline, end)),
+        );
+    }
+    for stage in stages.iter().filter(|_| stores_login) {
+        older.push(stage.command_label(pipeline));
+        older.push(label_without_edition(stage, pipeline, "\n"));
+    }
+    for label in older {
+        if commands.len() < limits::RESOURCE_LABELS_MAX && !commands.contains(&label) {
+            commands.push(label);
         }
     }
     provides.labels(Stage::COMMANDS, commands.iter().map(String::as_str))
@@ -243,11 +295,11 @@ fn compare(
     version: u64,
     remedy: &str,
 ) -> Result<(), Error> {
-    let label = |stage: &Stage| label_without_edition(stage, pipeline, "\n");
+    let label = |stage: &Stage| label_without_edition(&stage.without_login(), pipeline, "\n");
     let is_same = own.is_some_and(|own| label(own) == label(stored));
     let mut what = stored
+        .without_login()
         .http
-        .clone()
         .unwrap_or_else(|| format!("{:?}", stored.command));
     what.extend(stored.image.iter().map(|image| format!(" in {image}")));
     if own.is_some_and(|own| own.resources != stored.resources) {
@@ -267,16 +319,26 @@ fn compare(
     Ok(())
 }
 
-/// Runs a job only if its version of the pipeline has the command of this worker.
-struct VersionCheck {
+/// Runs a job only if its version of the pipeline has the command of this worker, and its run has the scripts of this worker.
+struct StageHandler {
     handler: JobHandler,
-    stage: Stage,
+    agreement: Arc<Agreement>,
+    intake: Arc<Intake>,
     /// The last run and version that have passed the comparison. The version alone would not identify a definition, because the
     /// numbers can start again after a pipeline is deleted.
     checked: Mutex<(RunId, u64)>,
 }
 
-impl VersionCheck {
+impl StageHandler {
+    /// Returns the environment of the run, after it has compared the command.
+    async fn prepare(&self, lease: &Lease) -> Result<Option<Arc<RunEnvironment>>, Error> {
+        self.check(lease).await?;
+        match &lease.stage {
+            Some(info) => self.agreement.environment(&self.handler.queue, info).await,
+            None => Ok(None),
+        }
+    }
+
     async fn check(&self, lease: &Lease) -> Result<(), Error> {
         let checked = *lock(&self.checked);
         let info = lease.stage.as_ref();
@@ -287,7 +349,13 @@ impl VersionCheck {
         let stored = queue.pipeline(name.as_str(), Some(info.version)).await?;
         if let Some(stage) = stored.spec.stages.iter().find(|it| it.name == info.name) {
             let remedy = "start a worker with the file of that version; if the file of this worker is the newer one, `quorate pipeline retry FILE --resume` moves the run to it";
-            compare(name, stage, Some(&self.stage), info.version, remedy)?;
+            compare(
+                name,
+                stage,
+                Some(&self.agreement.stage),
+                info.version,
+                remedy,
+            )?;
         }
         *lock(&self.checked) = (info.run, info.version);
         Ok(())
@@ -295,14 +363,27 @@ impl VersionCheck {
 }
 
 #[async_trait]
-impl Handler for VersionCheck {
+impl Handler for StageHandler {
     async fn handle(&self, lease: Lease, context: Context) -> Settlement {
-        match self.check(&lease).await {
-            Ok(()) => self.handler.handle(lease, context).await,
-            Err(error) => {
-                quorate_work_queue::internal::decline(&lease, &context, Failure::new(error.detail))
-                    .await
-            }
+        let prepared = tokio::select! {
+            biased;
+            () = context.cancelled() => return Settlement::Release,
+            prepared = Box::pin(self.prepare(&lease)) => prepared,
+        };
+        let environment = match prepared {
+            Ok(Some(environment)) => environment,
+            Ok(None) => return self.handler.handle(lease, context).await,
+            Err(error) => return decline(&lease, &context, Failure::new(error.detail)).await,
+        };
+        let attempt = lease.attempt;
+        if let Some(reason) = self.agreement.objection(&environment).await {
+            return self.intake.decline(attempt, &reason);
+        }
+        let settlement = self.handler.handle(lease, context).await;
+        // After an edit, the outcome may be that of either script.
+        match self.agreement.objection(&environment).await {
+            Some(reason) => self.intake.decline(attempt, &reason),
+            None => settlement,
         }
     }
 }
@@ -319,7 +400,7 @@ mod tests {
             let stages = Vec::from_iter((0..stages).map(|n| Stage::new(name(n), StageKind::Map)));
             let own =
                 (0..resources).fold(Resources::new(), |all, n| all.quantity(name(n).as_str(), 1));
-            let provides = with_commands(own, &name(0), &Vec::from_iter(&stages));
+            let provides = with_commands(own, &name(0), &Vec::from_iter(&stages), false);
             quorate_work_queue::check::resources("provides", &provides).unwrap();
             assert_eq!(provides.labels_of(Stage::COMMANDS).map(<[_]>::len), listed);
         }
@@ -353,9 +434,10 @@ mod tests {
             &shutdown,
         )
         .await;
-        let own = VersionCheck {
+        let own = StageHandler {
             handler: handler.unwrap(),
-            stage: stage("old"),
+            agreement: Arc::new(Agreement::new(&stage("old"), Path::new(""), &config)),
+            intake: Arc::default(),
             checked: Mutex::default(),
         };
         for program in ["old", "new"] {

@@ -40,8 +40,8 @@ pub struct Summary {
     pub cached: u64,
     /// The results in the directory of [`RunBuilder::to`], including those that were up to date already.
     pub files: Vec<PathBuf>,
-    /// The final state of the run and of its stages. On a cluster, a second run can follow a continued one, to check its results
-    /// against the present workers. This is then the state of the second run.
+    /// The final state of the run and of its stages. A new run can follow the first one, if a script was edited meanwhile, or to check
+    /// the results of a continued run against the present workers. This is then the state of the last run.
     pub view: RunView,
 }
 
@@ -117,7 +117,8 @@ impl Run {
     ///
     /// # Errors
     /// If only dead jobs are left, the reason is [`Reason::DeadJobs`], and [`Error::dead_jobs`] has their inputs. The
-    /// results of the other inputs are written, and the same call retries the dead jobs.
+    /// results of the other inputs are written, and the same call retries the dead jobs. It also fails if no connected worker has the
+    /// scripts of the run, or if the results are outdated and a new run cannot correct them.
     pub async fn finish(self) -> Result<Summary> {
         joined(self.task.await)
     }

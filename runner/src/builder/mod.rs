@@ -11,7 +11,7 @@ use crate::definition::{Definition, PipelineRef};
 use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::inputs::{self, Items, Source};
-use crate::local::SLOTS_MAX;
+use crate::local::{self, SLOTS_MAX};
 use crate::results::{Destination, Prune};
 use crate::run::{DryRun, LocalWorkers, RunRequest, ValidatedRun, WorkerOptions};
 use crate::runner::Runner;
@@ -23,7 +23,7 @@ use quorate_work_queue::queues::Name;
 use quorate_work_queue::workers::Resources;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A run that is not started yet. Its methods have the names of the options of `quorate pipeline run`.
@@ -83,7 +83,7 @@ impl RunBuilder {
         }
     }
 
-    /// Adds items: a file, the files that match a pattern such as `in/**/*.mkv`, or one JSON payload. Call it as often as needed.
+    /// Adds items: a file, a directory, those that match a pattern such as `in/**/*.mkv`, or one JSON payload. Call it as often as needed.
     ///
     /// The name of an existing file is never taken for a pattern or a payload. A pattern follows bash, and so skips hidden files.
     pub fn inputs(mut self, inputs: impl AsRef<OsStr>) -> Self {
@@ -174,7 +174,7 @@ impl RunBuilder {
         self
     }
 
-    /// Gives the stages with `http` of a local run the files and directories of a command. Headers such as `Work-Input-Dir` name them.
+    /// Gives the stages with `http` the files and directories of a command, as a local run does in any case.
     pub fn http_files(mut self) -> Self {
         self.workers.endpoint.has_files = true;
         self
@@ -186,7 +186,7 @@ impl RunBuilder {
         self
     }
 
-    /// Keeps the stages with `http` of a local run from slowing down after ten responses in a row with 401, 403, 404, 405 or 408.
+    /// Says that the stages with `http` of a local run report bad jobs with statuses such as 401 and 404, which then make a job dead.
     pub fn http_no_backoff(mut self) -> Self {
         self.workers.endpoint.no_backoff = true;
         self
@@ -273,9 +273,11 @@ impl RunBuilder {
         let arguments = self.arguments()?;
         let exclude = self.exclude;
         let stdin = self.stdin;
+        let state = self.place.local_dir().unwrap_or(Path::new(local::DIR));
+        let own_dirs: Vec<PathBuf> = self.to.iter().cloned().chain([state.to_owned()]).collect();
         let reported = events.clone();
         let reading = tokio::task::spawn_blocking(move || {
-            inputs::read(&arguments, &exclude, stdin, &reported)
+            inputs::read(&arguments, &exclude, stdin, &own_dirs, &reported)
         });
         let inputs = joined(reading.await)?;
 

@@ -11,6 +11,7 @@ use crate::error::{Error, Result};
 use quorate_core::error::Hint;
 use quorate_work_queue::pipelines::{PipelineSpec, RunId, RunState, Stage};
 use quorate_work_queue::queues::Name;
+use std::collections::BTreeMap;
 
 const OTHER_WORK: &str =
     "it has other inputs, parameters, commands, images, scripts, files or variables";
@@ -46,6 +47,12 @@ pub(super) struct Inspection {
     /// The definition in the version of that run.
     pub(super) spec: PipelineSpec,
     pub(super) has_lost_files: bool,
+    /// The stages whose scripts on this host differ from those that the run carries, each with one such path.
+    pub(super) changed_scripts: BTreeMap<String, String>,
+    /// Whether the run has another locale or time zone than this host.
+    pub(super) has_other_locale: bool,
+    /// Whether a dead job has emitted items. Its retry would have to emit the same ones.
+    pub(super) has_dead_emitter: bool,
 }
 
 /// An action of the runner. Each decision has exactly one `Start` or `Resume`, whose run serves the request.
@@ -123,7 +130,7 @@ impl<'a> Choice<'a> {
 
         let resumed = self.resumable(&key);
         if let Some(old) = resumed {
-            // On a cluster, the scripts of the workers may have changed even if the key has not.
+            // On a cluster, the workers may have changed even if the key has not.
             let is_unchanged = self.is_local && old.key == key;
             let key = (!is_unchanged).then(|| resumed_key(old.id));
             steps.push(Step::Resume { run: old.id, key });
@@ -182,7 +189,7 @@ impl<'a> Choice<'a> {
         let mut steps = Vec::new();
         if let Some((old, inspection)) = candidate {
             self.check_unchanged(old, inspection)?;
-            let text = "with --key, a run keeps its completed jobs even if scripts or variables have changed";
+            let text = "with --key, a run keeps its completed jobs even if programs or variables have changed";
             steps.push(Step::Notice(text.to_owned()));
             if self.options.from.is_some() {
                 steps.push(resume(old));
@@ -279,6 +286,12 @@ impl<'a> Choice<'a> {
         } else if new.iter().map(work_of).ne(old.iter().map(work_of)) {
             // Another client has moved it to another version.
             Some(OTHER_WORK)
+        } else if !inspection.changed_scripts.is_empty() {
+            Some(OTHER_WORK)
+        } else if inspection.has_other_locale {
+            Some("it has another locale or time zone")
+        } else if inspection.has_dead_emitter {
+            Some("a dead job has emitted items, and its retry may emit others")
         } else if new
             .iter()
             .zip(old)
@@ -286,7 +299,7 @@ impl<'a> Choice<'a> {
         {
             Some("its jobs require other resources")
         } else if !self.is_local && run.is_stuck && is_cheap_to_repeat(self.spec, run) {
-            Some("only dead jobs are left, and the scripts of the workers may have changed")
+            Some("only dead jobs are left, and the workers may have changed")
         } else if inspection.has_lost_files {
             Some(LOST_FILES)
         } else {
@@ -327,7 +340,8 @@ impl<'a> Choice<'a> {
         let repeated = self.spec.stages_from(self.options.from.as_ref());
         let pairs = self.spec.stages.iter().zip(&inspection.spec.stages);
         for (((new, old), is_mixed), is_repeated) in pairs.zip(&run.mixed).zip(repeated) {
-            if !is_repeated && (*is_mixed || work_of(new) != work_of(old)) {
+            let has_other_scripts = inspection.changed_scripts.contains_key(new.name.as_str());
+            if !is_repeated && (*is_mixed || has_other_scripts || work_of(new) != work_of(old)) {
                 return Err(Error::refused(format!(
                     "run {} has the same key, but the work of stage {name} has changed; add `--from {name}` to repeat that stage, \
                      or --resume to keep its completed jobs",

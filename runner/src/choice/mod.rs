@@ -21,11 +21,15 @@ pub(crate) use resume::retry;
 use crate::agent::Outlook;
 use crate::error::{Error, Result};
 use crate::event::Events;
+use crate::run::environment::changed_scripts;
 use decide::{Choice, Inspection, Step};
 use known::KnownRun;
+use quorate_core::fixed_words::has_other_items;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::files::{Blob, Blobs};
-use quorate_work_queue::pipelines::{NewRun, PipelineSpec, PipelineView, Run, RunId, RunView};
+use quorate_work_queue::pipelines::{
+    NewRun, PipelineSpec, PipelineView, Run, RunEnvironment, RunId, RunView,
+};
 use quorate_work_queue::queues::Name;
 use quorate_work_queue::{Error as QueueError, Queue};
 use std::collections::BTreeMap;
@@ -36,6 +40,8 @@ pub(crate) struct Chooser<'a> {
     /// The current version.
     pub(crate) stored: &'a PipelineView,
     pub(crate) options: &'a ResumeOptions,
+    /// What this host decides for the workers.
+    pub(crate) environment: &'a RunEnvironment,
     pub(crate) is_local: bool,
     pub(crate) events: &'a Events,
 }
@@ -147,13 +153,33 @@ impl Chooser<'_> {
             Some(stores) => has_lost_files(self.queue, stores, &self.open(view.id)?, view).await,
             None => false,
         };
+        let carried = view.environment.as_ref();
         Ok(Inspection {
             spec,
             has_lost_files,
+            changed_scripts: changed_scripts(self.environment, carried),
+            has_other_locale: carried
+                .is_some_and(|run| run.variables != self.environment.variables),
+            has_dead_emitter: self.has_dead_emitter(view).await,
         })
     }
 
-    async fn start(&self, new: NewRun) -> Result<Run> {
+    /// If a new run would repeat valid work, such a job counts only once its retry has emitted other items.
+    async fn has_dead_emitter(&self, view: &RunView) -> bool {
+        let is_cheap = is_cheap_to_repeat(&self.stored.spec, &KnownRun::of(view));
+        for id in view.stages.iter().flat_map(|stage| &stage.dead_jobs) {
+            if let Ok(job) = self.queue.get(*id).await
+                && job.stage.is_some_and(|info| info.emitted > 0)
+                && (is_cheap || has_other_items(&job.dead_reason))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn start(&self, mut new: NewRun) -> Result<Run> {
+        new.environment = Some(self.environment.clone());
         let run = self.queue.start_run(self.stored.name.as_str(), new).await?;
         if !run.is_existing() && run.view().await?.version != self.stored.version {
             run.cancel().await?;

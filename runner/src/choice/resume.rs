@@ -5,7 +5,9 @@ use super::key::{env_of_old_key, is_work_key, resumed_key};
 use crate::definition::{Definition, without_edition};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
+use crate::run::environment;
 use crate::runner::{Runner, command_hint};
+use quorate_core::error::Hint;
 use quorate_core::text::count;
 use quorate_work_queue::pipelines::{PipelineSpec, PipelineView, Run, RunView, StageView};
 use quorate_work_queue::queues::Name;
@@ -60,6 +62,7 @@ pub(crate) async fn retry(
         definition.spec = Some(plain);
     }
     if !options.is_requested() {
+        check_scripts(&view, &definition)?;
         run.retry().await?;
         let current = runner.queue.pipeline(definition.name.as_str(), None).await;
         if current.is_ok_and(|current| is_outdated(&view, current, &definition)) {
@@ -80,6 +83,7 @@ pub(crate) async fn retry(
         queue: &runner.queue,
         stored: &stored,
         options,
+        environment: &environment::of(&definition),
         is_local: runner.is_local(),
         events,
     };
@@ -90,6 +94,24 @@ pub(crate) async fn retry(
         events.send(Event::notice("the run may have results of old commands").with_hint(hint));
     }
     Ok(())
+}
+
+/// Refuses a retry that would need the old version of a script, which workers that are up to date no longer have.
+fn check_scripts(run: &RunView, definition: &Definition) -> Result<()> {
+    let mut own = environment::of(definition);
+    let carried = run.environment.as_ref();
+    own.scripts
+        .retain(|stage, _| carried.is_some_and(|run| run.scripts.contains_key(stage)));
+    let Some((stage, path)) = environment::changed_scripts(&own, carried).pop_first() else {
+        return Ok(());
+    };
+    let problem = format!(
+        "stage {stage}: the script {path} has changed since run {} began",
+        run.id
+    );
+    let keep = Hint::new("add --resume to keep the jobs that the old script has completed");
+    let repeat = Hint::new("to repeat them, repeat the command that has started the run");
+    Err(Error::refused(problem).with_hint(keep).with_hint(repeat))
 }
 
 /// Whether the stored pipeline or the file is newer than a run.
@@ -106,15 +128,24 @@ fn is_outdated(run: &RunView, mut current: PipelineView, definition: &Definition
 }
 
 impl Chooser<'_> {
-    /// Moves a run to the stored version, and gives it a new key if there is one.
+    /// Moves a run to the stored version and to the scripts of this host, and gives it a new key if there is one.
     pub(super) async fn resume(&self, before: &RunView, key: Option<&str>) -> Result<Run> {
         let old = self.spec_of(before).await?;
         let run = self.open(before.id)?;
-        run.resume(self.options.from.as_ref().map(Name::as_str), key)
+        let mut environment = self.environment.clone();
+        let changed = environment::changed_scripts(&environment, before.environment.as_ref());
+        // The remaining jobs get the locale of the completed ones.
+        if let Some(carried) = &before.environment {
+            environment.variables.clone_from(&carried.variables);
+        }
+        let from = self.options.from.as_ref().map(Name::as_str);
+        run.resume_in(from, key, old.is_edition_2().then_some(environment))
             .await?;
 
         let pairs = self.stored.spec.stages.iter().zip(&old.stages);
-        let is_changed: Vec<bool> = pairs.map(|(new, old)| !new.has_work_of(old)).collect();
+        let is_changed: Vec<bool> = pairs
+            .map(|(new, old)| !new.has_work_of(old) || changed.contains_key(new.name.as_str()))
+            .collect();
         let after = run.view().await?;
         self.events.notice(summary(before, &after, &is_changed));
         Ok(run)

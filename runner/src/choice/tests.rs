@@ -77,10 +77,18 @@ fn inspection(earlier: &str) -> Inspection {
     if earlier.contains("one-stage") {
         spec.stages.pop();
     }
+    let first_stage = spec.stages[0].name.to_string();
     let has_lost_files = earlier.contains("lost-files");
     Inspection {
         spec,
         has_lost_files,
+        changed_scripts: earlier
+            .contains("old-script")
+            .then(|| (first_stage, "a.sh".to_owned()))
+            .into_iter()
+            .collect(),
+        has_other_locale: earlier.contains("other-locale"),
+        has_dead_emitter: earlier.contains("dead-emitter"),
     }
 }
 
@@ -180,6 +188,9 @@ fn a_run_continues_only_if_its_results_will_equal_those_of_a_new_one() {
         ("", "same stuck skipped", "continue 1 and retry, start same"),
         ("", "same mixed", "cancel 1 (its jobs ran), start same"),
         ("", "same old-command", "cancel 1 (it has other), start same"),
+        ("", "same old-script", "cancel 1 (it has other), start same"),
+        ("", "same other-locale", "cancel 1 (it has another), start same"),
+        ("--local", "same stuck dead-emitter", "cancel 1 (a dead job), start same"),
         ("", "same needs-gpu", "cancel 1 (its jobs require), start same"),
         ("", "same lost-files", "cancel 1 (some of its), start same"),
         ("", "old", "start same, cancel 1 (it has other)"),
@@ -251,6 +262,11 @@ fn the_key_of_a_user_keeps_its_run_or_is_refused() {
         ("--key", "mine other-input completed", &refusal("has another input or other parameters", "pass another --key")),
         ("--key", "mine one-stage", &refusal("has other stages", cancel)),
         ("--key", "mine lost-files", &refusal("some of its files are no longer in the blob store", cancel)),
+        (
+            "--key",
+            "mine old-script",
+            &refusal("the work of stage a has changed", "add `--from a` to repeat that stage, or --resume to keep its completed jobs"),
+        ),
         (
             "--key --from",
             "mine mixed",

@@ -2,14 +2,18 @@
 //!
 //! [`FailureWatcher`] looks at a run in progress. `search` finds its failed jobs, and `tally` decides which of them are shown and
 //! which are only counted. `dead` has what follows the last attempt: the skip of `--keep-going`, and the list at the end.
+//! `declined` has the jobs that workers do not even try.
 
 mod dead;
+mod declined;
 mod search;
 mod tally;
 
+pub use crate::agent::disagreement;
 pub use crate::choice::is_stuck;
 pub(crate) use dead::dead_jobs;
 pub use dead::{check_no_dead_jobs, skip_dead_jobs};
+pub use declined::{DeclineWatcher, declines};
 
 use crate::agent::visible_lines;
 use crate::inputs::input_of;

@@ -3,8 +3,11 @@
 //! [`RunRequest::validate`] finds the mistakes that need no queue, and changes nothing. [`ValidatedRun::start`] hashes the inputs,
 //! makes a `plan`, and chooses the run. [`StartedRun::follow`] adds the inputs, runs the local workers, and delivers the results.
 
+pub(crate) mod environment;
 mod feed;
+mod old_order;
 mod old_run;
+mod outdated;
 mod plan;
 mod spill;
 mod stale;
@@ -16,7 +19,7 @@ pub use started::{Ending, StartedRun};
 pub(crate) use workers::{LocalWorkers, WorkerOptions};
 
 use crate::agent::{KnownRecipes, StageForecast};
-use crate::choice::key::{Env, script_stamps, work_key};
+use crate::choice::key::{Env, env_hash, work_key};
 use crate::choice::{Chooser, Key, ResumeOptions, RunCriteria};
 use crate::definition::Definition;
 use crate::error::Result;
@@ -35,6 +38,7 @@ use quorate_work_queue::errors::Code;
 use quorate_work_queue::files::Blobs;
 use quorate_work_queue::pipelines::{PipelineSpec, Run, RunView};
 use quorate_work_queue::queues::Name;
+use stale::Stamps;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
@@ -95,20 +99,16 @@ impl RunRequest {
         self.resume.check_stage(&spec)?;
         spec.check_run(&self.params, None)?;
         stale::warn_of_commands(&spec, &self.definition.dir, self.env(), &self.events);
-        stale::warn_of_files_in_params(&spec, &self.params, &self.events);
         let images = match &self.workers {
             Some(workers) => workers.image_digests(!self.is_dry).await?,
             None => BTreeMap::new(),
         };
 
-        let content = self.content(&spec)?;
+        let content = self.content(self.inputs.clone(), &spec)?;
         let mut delivery = None;
         if let Some(destination) = &self.destination {
-            let files = InputFiles {
-                root: content.root.clone(),
-                paths: content.paths(),
-                excluded: content.excluded.clone(),
-            };
+            let variables = self.workers.as_ref().map(|workers| env_hash(workers.env()));
+            let files = InputFiles::new(&content, variables.as_deref());
             delivery = Some(Delivery::prepare(destination, &self.definition, files)?);
         }
         let mut hashes = HashCache::load(self.state_dir());
@@ -126,10 +126,10 @@ impl RunRequest {
     }
 
     /// Makes the items for a definition.
-    fn content(&self, spec: &PipelineSpec) -> Result<Content> {
+    fn content(&self, inputs: Inputs, spec: &PipelineSpec) -> Result<Content> {
         let state = self.state_dir().unwrap_or(Path::new(local::DIR));
         let results = self.destination.as_ref().map(|to| to.dir.as_path());
-        Content::new(self.inputs.clone(), &self.items, spec, state, results)
+        Content::new(inputs, &self.items, spec, state, results)
     }
 
     fn state_dir(&self) -> Option<&Path> {
@@ -198,21 +198,23 @@ impl ValidatedRun {
             request.events.notice(text);
         }
 
-        let content = self.hashed(self.content.clone(), Some(runner)).await?;
+        let content = Box::pin(self.hashed_in_order(runner, is_new)).await?;
         let stored = definition.store_for_run(runner, &request.events).await?;
         let env = self.keyed_env();
-        let stamps = script_stamps(&stored.spec, &definition.dir, &env);
+        let stamps = Stamps::take(&stored.spec, request);
+        let environment = environment::of(&definition);
         let queue = with_store(runner, store.clone());
         let cache = (!is_new).then_some(&queue);
         let plan = Box::pin(self.plan(runner, cache, &stored.spec, &content, trust)).await;
 
         let local_env = runner.is_local().then_some(env.as_slice());
         let fingerprint = content.fingerprint(&request.params);
-        let derived = work_key(&stored.spec, fingerprint, &stamps, local_env);
+        let derived = work_key(&stored.spec, fingerprint, &stamps.for_key(), local_env);
         let chooser = Chooser {
             queue: &runner.queue,
             stored: &stored,
             options: &request.resume,
+            environment: &environment,
             is_local: runner.is_local(),
             events: &request.events,
         };
@@ -227,9 +229,10 @@ impl ValidatedRun {
             store,
             content,
             stamps,
+            environment,
             plan,
             trust,
-            is_successor: false,
+            predecessors: 0,
         })
     }
 

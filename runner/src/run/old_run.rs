@@ -4,9 +4,10 @@
 //! run, in its own version of the pipeline. If the work may have changed, only the user can decide to keep or lose its results.
 
 use super::plan::Trust;
+use super::stale::Stamps;
 use super::{StartedRun, ValidatedRun};
 use crate::agent::script_paths;
-use crate::choice::key::{env_hash, env_of_old_key, resumed_key, script_stamps};
+use crate::choice::key::{env_hash, env_of_old_key, resumed_key};
 use crate::choice::known::cancel_hint;
 use crate::choice::{has_lost_files, retry, visible_runs};
 use crate::definition::without_edition;
@@ -17,7 +18,7 @@ use crate::runner::Runner;
 use quorate_core::error::Hint;
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::Blobs;
-use quorate_work_queue::pipelines::{PipelineSpec, RunState, RunView, Stage};
+use quorate_work_queue::pipelines::{PipelineSpec, RunEnvironment, RunState, RunView, Stage};
 use sha2::{Digest as _, Sha256};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -35,7 +36,12 @@ impl ValidatedRun {
         let Some((view, spec)) = self.find_old_run(queue).await? else {
             return Ok(None);
         };
-        let content = self.hashed(request.content(&spec)?, Some(runner)).await?;
+        let content = self
+            .hashed(
+                request.content(request.inputs.in_byte_order(), &spec)?,
+                Some(runner),
+            )
+            .await?;
         let run = queue.open_run(view.pipeline.as_str(), view.id)?;
         let id = view.id;
 
@@ -80,13 +86,14 @@ impl ValidatedRun {
             runner,
             first: run.view().await?,
             run,
-            stamps: script_stamps(&spec, &request.definition.dir, &self.keyed_env()),
+            stamps: Stamps::take(&spec, request),
+            environment: RunEnvironment::default(),
             spec,
             store: store.cloned(),
             content,
             plan: None,
             trust: Trust::Nothing,
-            is_successor: false,
+            predecessors: 0,
         }))
     }
 
@@ -135,7 +142,7 @@ impl ValidatedRun {
     /// Returns the hash that edition 1 has stored for the items. A file counts with its absolute path, size and modification time.
     fn old_fingerprint(&self) -> Result<u64> {
         let mut hash = Sha256::new();
-        for (input, _) in &self.request.inputs.all {
+        for (input, _) in &self.request.inputs.in_byte_order().all {
             let item = self.request.items.make(input)?;
             let mut parts = vec![&item.payload[..]];
             for (name, value) in &item.labels {

@@ -1,20 +1,18 @@
 //! Takes a chosen run to its end. The caller watches it, because the command line and the library show it differently.
 
+use super::ValidatedRun;
 use super::feed::Feeder;
 use super::plan::{Plan, Trust};
-use super::{ValidatedRun, stale};
-use crate::choice::key::script_stamps;
+use super::stale::{self, Stamps};
 use crate::choice::known::KnownRun;
 use crate::choice::{is_cheap_to_repeat, until_lost};
 use crate::error::{Error, Result};
-use crate::hashes::stamp::Stamp;
 use crate::inputs::content::Content;
 use crate::results::WrittenFile;
 use crate::runner::Runner;
 use quorate_work_queue::files::{Blob, Blobs};
-use quorate_work_queue::pipelines::{PipelineSpec, Run, RunView};
+use quorate_work_queue::pipelines::{PipelineSpec, Run, RunEnvironment, RunView};
 use quorate_work_queue::workers::CancellationToken;
-use std::path::Path;
 
 /// The run that serves a request.
 pub struct StartedRun<'a> {
@@ -29,26 +27,28 @@ pub struct StartedRun<'a> {
     pub(super) store: Option<Blobs>,
     /// The items, with their hashed files.
     pub(super) content: Content,
-    /// The stamps of the scripts of each stage at the start.
-    pub(super) stamps: Vec<Vec<Stamp>>,
+    /// The state of the files of the commands at the start.
+    pub(super) stamps: Stamps,
+    /// What this host has asked of the workers. A run with a key of the user can have another locale.
+    pub(super) environment: RunEnvironment,
     pub(super) plan: Option<Plan>,
     pub(super) trust: Trust,
-    /// Whether it follows another run of the same request.
-    pub(super) is_successor: bool,
+    /// The number of earlier runs of the same request.
+    pub(super) predecessors: u32,
 }
 
 /// How the wait for a run has ended. `E` is the error type of its watcher.
 pub enum Ending<E> {
     /// The run is completed, and the directory of the results has these files.
     Completed(Vec<WrittenFile>),
-    /// The watcher has given up, because only dead jobs are left.
+    /// The watcher has given up, because only dead jobs are left, or no worker can run a stage.
     Held {
         /// What the watcher has reported.
         error: E,
         /// Why the results so far could not be written.
         delivery: Option<Error>,
     },
-    /// The run is cancelled, because a job needs a file that its plan has left out. [`StartedRun::successor`] replaces it.
+    /// The results of the run are outdated, or a job needs a file that its plan has left out. [`StartedRun::successor`] replaces it.
     Replaced,
     /// The caller has stopped waiting. The run is not cancelled.
     Interrupted,
@@ -82,7 +82,7 @@ impl<'a> StartedRun<'a> {
     }
 
     /// Feeds the run and executes its local jobs until `watching` ends or `stop` is cancelled, and then delivers the results.
-    /// `watching` returns `None` once the run is completed, and an error within `Some` if it gives up on a held run.
+    /// `watching` returns `None` once the run is completed, and an error within `Some` if it gives up.
     pub async fn follow<E: From<Error>>(
         &self,
         watching: impl Future<Output = Result<Option<E>, E>>,
@@ -97,12 +97,6 @@ impl<'a> StartedRun<'a> {
         ended.unwrap_or(Ok(Ending::Interrupted))
     }
 
-    /// Writes the results that a held run has, and returns their directory.
-    pub async fn deliver_so_far(&self) -> Option<Result<&'a Path>> {
-        let destination = self.validated.request.destination.as_ref()?;
-        Some(self.deliver().await.map(|_| destination.dir.as_path()))
-    }
-
     /// Starts the run that must follow this one, if any. It takes all valid work from the cache.
     ///
     /// A replaced run has a successor. So does an earlier run on a cluster that this request has completed, because the workers may
@@ -112,14 +106,14 @@ impl<'a> StartedRun<'a> {
         if matches!(ending, Ending::Replaced) {
             let mut started =
                 Box::pin(self.validated.start_with(self.runner, Trust::Nothing)).await?;
-            started.is_successor = true;
+            started.predecessors = self.predecessors + 1;
             return Ok(Some(started));
         }
         let is_chosen_by_user = request.key.is_some() || request.resume.is_requested();
         if self.runner.is_local()
             || is_chosen_by_user
             || !self.run.is_existing()
-            || self.is_successor
+            || self.predecessors > 0
         {
             return Ok(None);
         }
@@ -130,7 +124,7 @@ impl<'a> StartedRun<'a> {
             "the workers may have changed during that run, so a new one checks its results against the cache",
         );
         let mut started = Box::pin(self.validated.start(self.runner)).await?;
-        started.is_successor = true;
+        started.predecessors = 1;
         Ok(Some(started))
     }
 
@@ -149,19 +143,39 @@ impl<'a> StartedRun<'a> {
             error = until_lost(&self.runner.queue, self.store.clone(), &self.run) => return Ok(self.replace(error).await?),
             never = Box::pin(self.spill_continuously()) => match never {},
         };
-        let ending = match held {
-            Some(error) => {
-                let delivery = self.deliver_so_far().await.and_then(Result::err);
-                Ok(Ending::Held { error, delivery })
-            }
-            None => {
-                let written = self.deliver().await;
-                self.forget_repeated().await;
-                written.map(Ending::Completed)
-            }
-        };
-        self.warn_of_stale_results().await;
-        Ok(ending?)
+        match held {
+            Some(error) => Ok(Box::pin(self.end_early(error)).await?),
+            None => Ok(Box::pin(self.complete()).await?),
+        }
+    }
+
+    /// Delivers the results so far of a run whose watcher has given up, unless a new run can go further.
+    async fn end_early<E>(&self, error: E) -> Result<Ending<E>> {
+        let view = self.run.view_through_outages().await?;
+        if let Some(edit) = self.declined_edit(&view).await? {
+            return self.repeat(&view, edit);
+        }
+        let delivery = self.deliver().await.err();
+        Ok(Ending::Held { error, delivery })
+    }
+
+    /// Delivers the results of a completed run, unless they are outdated.
+    async fn complete<E>(&self) -> Result<Ending<E>> {
+        let request = &self.validated.request;
+        let view = self.run.view_through_outages().await?;
+        let stamps = Stamps::take(&self.spec, request);
+        if let Some(outdated) = self.outdated(&view, &stamps) {
+            return self.repeat(&view, outdated);
+        }
+        let written = self.deliver().await;
+        self.forget_repeated().await;
+        self.stamps.report_uncached(&stamps, &view, &request.events);
+        self.warn_of_unknown_differences(&view);
+        if request.destination.is_none() {
+            stale::warn_of_small_cache(&self.spec, &self.run, self.store.as_ref(), &request.events)
+                .await;
+        }
+        written.map(Ending::Completed)
     }
 
     /// Cancels a run that lacks a file because of its plan. Returns the error if the file is lost for another reason.
@@ -201,23 +215,6 @@ impl<'a> StartedRun<'a> {
             request
                 .events
                 .warn(format_args!("cannot remove a repeated run: {error}"));
-        }
-    }
-
-    async fn warn_of_stale_results(&self) {
-        let request = &self.validated.request;
-        let Ok(view) = self.run.view().await else {
-            return;
-        };
-        let stamps = script_stamps(
-            &self.spec,
-            &request.definition.dir,
-            &self.validated.keyed_env(),
-        );
-        stale::warn_of_changed_work(&view, &self.stamps, &stamps, request);
-        if request.destination.is_none() {
-            stale::warn_of_small_cache(&self.spec, &self.run, self.store.as_ref(), &request.events)
-                .await;
         }
     }
 }

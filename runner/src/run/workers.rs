@@ -124,6 +124,8 @@ impl LocalWorkers {
         let pipeline = (&self.name, &self.spec, self.dir.as_path());
         let mut config = self.config.clone();
         config.local_files = Some(Arc::clone(&host.files));
+        // A local run has no server from which an endpoint could fetch the files.
+        config.endpoint.has_files = true;
         let workers = agent::run_stages_in(
             &self.images,
             host.plain_queue(),

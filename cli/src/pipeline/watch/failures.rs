@@ -19,20 +19,17 @@ use std::collections::BTreeSet;
 pub(super) struct Failures {
     watcher: FailureWatcher,
     output: Output,
-    /// Whether a dead job waits for an operator, who needs to know the remedies.
-    shows_remedy: bool,
     /// The first dead jobs of the last view.
     dead: Vec<JobId>,
-    /// The number of dead jobs that have got a line since the run last had none.
+    /// The number of dead jobs that have got a line.
     described: usize,
 }
 
 impl Failures {
-    pub(super) fn new(runner: &Runner, output: Output, shows_remedy: bool) -> Self {
+    pub(super) fn new(runner: &Runner, output: Output) -> Self {
         Self {
             watcher: FailureWatcher::new(runner, release::file()),
             output,
-            shows_remedy,
             dead: Vec::new(),
             described: 0,
         }
@@ -74,25 +71,17 @@ impl Failures {
     fn new_dead_jobs(&mut self, report: &RunReport, shown: &BTreeSet<JobId>) -> String {
         let dead = &report.dead[..report.dead.len().min(DEAD_MAX)];
         let known = std::mem::replace(&mut self.dead, dead.iter().map(|job| job.id).collect());
-        if dead.is_empty() && self.shows_remedy {
-            // After a retry, the operator waits to learn whether the jobs die again.
-            self.described = 0;
-        }
         let new = dead.iter().filter(|job| !known.contains(&job.id));
         let new: Vec<&JobView> = new.take(DEAD_MAX - self.described).collect();
         if new.is_empty() {
             return String::new();
         }
-        let is_first = self.described == 0;
         self.described += new.len();
 
         let unshown = new.iter().filter(|job| !shown.contains(&job.id));
         let mut lines: String = unshown.map(|job| describe(job)).collect();
         if let Some(more) = more_dead(unskipped_dead(&report.view), self.described) {
             lines += &format!("{more} so far\n");
-        }
-        if is_first && self.shows_remedy {
-            lines += &remedy(&report.view, self.output.adviser());
         }
         lines
     }
@@ -113,34 +102,37 @@ fn describe(job: &JobView) -> String {
     format!("{} of stage {stage} is dead: {reason}\n", job_name(job))
 }
 
-fn remedy(run: &RunView, adviser: &Adviser) -> String {
-    let get = adviser.command(["jobs", "get", "JOB"]);
-    let skip = adviser.command(["jobs", "skip", "JOB"]);
-    let retry = adviser.command([
-        "pipeline",
-        "retry",
-        run.pipeline.as_str(),
-        &run.id.to_string(),
-    ]);
-    format!(
-        "{get} shows the output of a dead job, {skip} continues without it, and {retry} runs all of them again; after a \
-         correction of the file, repeat the command that has started the run instead\n{WITHOUT_DEAD_JOBS}\n"
-    )
-}
-
 const WITHOUT_DEAD_JOBS: &str = "add --keep-going to complete the run without its dead jobs, or start it with --exclude PATTERN to leave out their inputs";
 
 /// Returns the failure of a command that ends because only dead jobs are left, such as `job`.
 pub(super) fn held(run: &RunView, job: JobId, mode: Mode) -> Failure {
     let problem = format!("run {} is held, and only dead jobs are left", run.id);
-    if mode != Mode::Local {
-        return Failure::refused(problem).with_hint(Hint::new(WITHOUT_DEAD_JOBS));
-    }
     let job = job.to_string();
-    Failure::refused(problem)
-        .with_hint(Hint::command("", ["jobs", "get", &job], "shows the output of one"))
+    let pipeline = run.pipeline.as_str();
+    let id = run.id.to_string();
+    let get = Hint::command("", ["jobs", "get", &job], "shows the output of one");
+    let skip = Hint::command(
+        "to continue without that job, first run",
+        ["jobs", "skip", &job],
+        "",
+    );
+    let failure = Failure::refused(problem).with_hint(get);
+    if mode != Mode::Local {
+        return failure
+            .with_hint(Hint::command(
+                "",
+                ["pipeline", "retry", pipeline, &id],
+                "runs the dead jobs again",
+            ))
+            .with_hint(Hint::new(
+                "after a correction, repeat the command that has started the run instead",
+            ))
+            .with_hint(Hint::new(WITHOUT_DEAD_JOBS))
+            .with_hint(skip);
+    }
+    failure
         .with_hint(Hint::new("repeat this command to run the dead jobs again, with the current commands of the pipeline"))
         .with_hint(Hint::new(WITHOUT_DEAD_JOBS))
-        .with_hint(Hint::command("to continue without that job, first run", ["jobs", "skip", &job], ""))
-        .with_hint(Hint::command("a skip applies only to this run; if it completes the run,", ["pipeline", "results", run.pipeline.as_str(), "--to", "DIR"], "copies the results"))
+        .with_hint(skip)
+        .with_hint(Hint::command("a skip applies only to this run; if it completes the run,", ["pipeline", "results", pipeline, "--to", "DIR"], "copies the results"))
 }

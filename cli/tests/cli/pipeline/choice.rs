@@ -91,7 +91,7 @@ fn a_run_whose_files_are_deleted_is_replaced() {
 }
 
 #[test]
-fn a_held_run_in_a_cluster_delivers_while_it_waits_and_is_then_replaced() {
+fn a_held_run_in_a_cluster_delivers_what_it_has_and_is_then_replaced() {
     let bench = Bench::new(Dev::start(), &[]);
     let write = |name: &str, text: &str| std::fs::write(bench.dev.path(name), text).unwrap();
     write("p.yaml", &pipeline("old"));
@@ -99,12 +99,8 @@ fn a_held_run_in_a_cluster_delivers_while_it_waits_and_is_then_replaced() {
     write("b", "b");
     let _worker = bench.work(&[]);
     let run = ["pipeline", "run", "p.yaml", "a", "b", "--to", "out"];
-    let waiting = bench.start("run.log", &run);
-    until("the result is written", || {
-        bench.read("run.log").contains("the results so far are in")
-    });
+    bench.ends(1, &run);
     assert_eq!(bench.read("out/a"), "old");
-    drop(waiting);
     write("go", "");
     write("ran", "");
     bench.ends(0, &run);

@@ -211,7 +211,8 @@ fn on_a_cluster_a_run_keeps_going_and_its_dead_job_can_be_examined() {
     let log: Vec<&str> = hint(&said, "jobs log").split(' ').collect();
     assert_eq!(bench.ends(0, &log).0.lines().count(), 2_000);
     // This client has no blob store.
-    let tail = bench.dev.json(&log);
+    let tail = bench.dev.ends(78, &[&log[..], &["-o", "json"]].concat());
+    let tail: serde_json::Value = serde_json::from_slice(&tail.stdout).unwrap();
     assert!(tail["log"].as_str().unwrap().ends_with("\n2000\n"));
     assert_eq!(tail["truncated"], true);
 
