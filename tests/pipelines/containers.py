@@ -161,13 +161,27 @@ def image_without_shell(case: Case) -> None:
     equal(case.finished(case.submit(":"), "completed")["result"].strip(), "/opt")
 
 
+@short
+def failure_within_a_script(case: Case) -> None:
+    """A failure before a pipe or in a substitution fails the job, and SIGPIPE does not, whether or not the image has bash."""
+    programs = {f"/bin/{it}": it for it in ("sh", "cat", "head", "yes")}
+    for shells in {}, {"/bin/bash": "bash"}:
+        image = case.engine.image("ENV PATH=/bin", files=case.engine.pack(programs | shells))
+        case.define({"shell": TO_TEXT + 'echo "$(yes | head -n 1)" ${BASH_VERSION+bash}'}, image=image)
+        equal(case.result(*case.local), "y bash\n" if shells else "y\n")
+        for script, place in ("(exit 3) | cat", "before a pipe"), ('echo "$( (exit 3) )"', "in a substitution"):
+            case.define({"shell": script}, image=image)
+            said = case.call("pipeline", "run", FILE, "1", *case.local, codes=(1,))
+            contains(said, f"code 3: `(exit 3)` failed {place}")
+
+
 @long
 def absolute_paths(case: Case) -> None:
     """An absolute path is the image's, and emitted lines reach the next stage."""
     emit = f'test ! -e {shlex.quote(str(case.base / "log"))}; /opt/tools/show COLOR SIZE >> "$WORK_EMIT_FILE"'
     case.define(
         {"emits": True, "shell": emit},
-        {"name": "keep", "from": ["step"], "kind": "filter", "command": ["/opt/tools/show", "COLOR"]},
+        {"name": "keep", "from": ["step"], "kind": "filter", "drop_exit_code": 1, "command": ["/opt/tools/show", "COLOR"]},
         {"name": "join", "from": ["keep"], "kind": "join", "shell": TO_TEXT + 'cat "$WORK_ITEM_FILE"'},
     )
     equal(case.result(*case.local).replace('"', "").split(), ["red", "small"])
@@ -555,7 +569,7 @@ def killed_client(case: Case) -> None:
 @long
 def missing_program(case: Case) -> None:
     """The run ends with the name of the program, and neither waits for the engine nor drops the item."""
-    case.define({"kind": "filter", "command": ["no-such-program"]})
+    case.define({"kind": "filter", "drop_exit_code": 1, "command": ["no-such-program"]})
     contains(case.call("pipeline", "run", FILE, "1", *case.local, codes=REFUSED), "no-such-program")
     equal(case.containers(), set())
 

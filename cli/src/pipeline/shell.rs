@@ -27,8 +27,8 @@ pub(crate) struct Shell {
     /// The job, as a run and `jobs list` print it
     job: JobId,
     /// Pass this variable, as to the run or the worker; can be repeated
-    #[arg(long, value_name = "NAME[=VALUE]")]
-    env: Vec<OsString>,
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = parse::env())]
+    env: Vec<(OsString, OsString)>,
     /// Pass this secret variable; the shell does not mask it; can be repeated
     #[arg(long, value_name = "NAME")]
     secret: Vec<OsString>,
@@ -73,11 +73,7 @@ impl Shell {
     ) -> Outcome<JobShell> {
         let (info, stage) = self.stage_of(definition, job)?;
         let mut config = Config::new(job.queue.as_str(), JobExecutor::Command(Vec::new()));
-        config.env = self
-            .env
-            .iter()
-            .filter_map(|text| parse::variable(text))
-            .collect();
+        config.env.clone_from(&self.env);
         config.set_secrets(Secrets::from_environment(&self.secret).map_err(Failure::config)?);
         if let Some(dir) = &self.work_dir {
             config.work_dir.clone_from(dir);

@@ -3,14 +3,16 @@
 use super::attempt::{
     Attempt, CHECKPOINT_EVERY, PROGRESS_EVERY, PreparedAttempt, cannot_start, has_result,
 };
+use super::cache::KeyedJob;
 use super::checkpoint::Checkpoints;
+use super::checks::Verdict;
 use super::config::ShutdownTimes;
 use super::files::{self, io_failure};
 use super::image::{Image, engine_failure};
 use super::process::Process;
 use super::setup::Setup;
 use super::workdir::AttemptDir;
-use super::{cause, emit, stage};
+use super::{Locale, cause, emit, stage};
 use futures::FutureExt as _;
 use quorate_core::supervisor::Exit;
 use quorate_work_queue::files::BlobError;
@@ -49,11 +51,12 @@ impl Attempt<'_> {
             () = self.context.cancelled() => return Ok(Settlement::Release),
         };
         let emitter = self.emitter(dir, &prefix)?;
+        let locale = self.keyed.map_or(Locale::of_host(), KeyedJob::locale);
         let mut process = Process::start(
             setup,
             dir,
             self.lease,
-            (&image, variables),
+            (&image, locale, variables),
             self.context.run_until(),
         )
         .await
@@ -114,9 +117,12 @@ impl Attempt<'_> {
             return Ok(Settlement::Release);
         };
         let stage = self.lease.stage.as_deref();
-        let is_dropped = stage.is_some_and(|stage| stage::drops(stage, exit));
+        let drop_code = stage.and_then(stage::drop_code);
+        let is_dropped = drop_code.is_some_and(|code| exit == Exit::Code(code));
+        let verdict = process.verdict(exit, drop_code, setup, dir);
+        let verdict = verdict.map_err(io_failure("the list of failed commands"))?;
         let fault = process.fault(exit, setup, dir);
-        if fault.is_none() && (exit == Exit::Code(0) || is_dropped) {
+        if fault.is_none() && verdict.is_none() && (exit == Exit::Code(0) || is_dropped) {
             succeeded.cancel();
             let has_emitted = tokio::select! {
                 biased;
@@ -139,6 +145,9 @@ impl Attempt<'_> {
             return Ok(Settlement::Complete(outcome));
         }
         drop(emitting);
+        let exit = verdict
+            .as_ref()
+            .map_or(exit, |verdict| Exit::Code(verdict.code));
         self.save_last_checkpoint(&mut checkpoints).await;
         if self.context.is_cancelled()
             || (is_by_end_signal(exit) && self.context.drains_soon().await)
@@ -147,7 +156,7 @@ impl Attempt<'_> {
         }
         Err(Failure {
             log: self.store_log(process.log(), &prefix).await,
-            ..failed(exit, fault, &process)
+            ..failed(exit, fault, verdict, &process)
         })
     }
 
@@ -226,7 +235,12 @@ fn is_by_end_signal(exit: Exit) -> bool {
 }
 
 /// Returns the outcome of a command that did not succeed. A `fault` replaces the meaning of its exit code.
-fn failed(exit: Exit, fault: Option<Failure>, process: &Process) -> Failure {
+fn failed(
+    exit: Exit,
+    fault: Option<Failure>,
+    verdict: Option<Verdict>,
+    process: &Process,
+) -> Failure {
     let error = match exit {
         Exit::Code(EXIT_RETRY) => "the command requested a later attempt (exit code 75)".to_owned(),
         Exit::Code(EXIT_DEAD) => quorate_core::fixed_words::NO_ATTEMPT_CAN_SUCCEED.to_owned(),
@@ -237,13 +251,18 @@ fn failed(exit: Exit, fault: Option<Failure>, process: &Process) -> Failure {
         Exit::Code(code) => (Some(code), None),
         Exit::Signal(signal) => (None, Some(signal)),
     };
+    let printed = cause::of_stderr(&process.stderr());
+    let cause = match verdict {
+        Some(verdict) => Some(verdict.cause(printed)),
+        None if exit == Exit::Code(128 + Signal::PIPE.as_raw()) => {
+            Some("SIGPIPE has ended a program, because its reader has closed the pipe".to_owned())
+        }
+        None => printed,
+    };
     let own = Failure {
         retry: exit != Exit::Code(EXIT_DEAD),
         uncounted: exit == Exit::Code(EXIT_RETRY),
-        ..Failure::new(cause::with_cause(
-            error,
-            cause::of_stderr(&process.stderr()),
-        ))
+        ..Failure::new(cause::with_cause(error, cause))
     };
     Failure {
         exit_code,

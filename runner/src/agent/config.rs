@@ -14,10 +14,11 @@ use tokio::sync::watch;
 /// How the agent runs a job.
 #[derive(Clone, Debug)]
 pub enum JobExecutor {
-    /// Runs this argument vector.
+    /// Runs this argument vector. With `sh -eu -c SCRIPT`, a failure within a pipe or a substitution also fails the job.
     Command(Vec<OsString>),
     /// Posts the payload to this endpoint: an `http` or `https` URL. 2xx completes the job with the body as the
-    /// result, 429 and 503 return it to the queue, other 4xx make it dead, and everything else is a failed attempt.
+    /// result. 429, 503 and statuses that say nothing about the job, such as 401 and 404, return it to the queue. Other 4xx make
+    /// it dead, and everything else is a failed attempt.
     Http(String),
 }
 
@@ -28,7 +29,7 @@ pub struct EndpointOptions {
     pub token_file: Option<PathBuf>,
     /// Whether the application shares [`Config::work_dir`], so that each attempt has the directory of a command.
     pub has_files: bool,
-    /// Whether the agent keeps its pace if the endpoint refuses job after job, with statuses such as 401 and 404.
+    /// Whether the endpoint reports bad jobs with statuses such as 401 and 404. They then make a job dead, and cause no delays.
     pub no_backoff: bool,
 }
 
@@ -62,7 +63,8 @@ pub struct Config {
     /// Parent of the directories of all attempts. It must belong to this user, and no other user may write to it. It is
     /// created if it does not exist.
     pub work_dir: PathBuf,
-    /// Variables that the command receives in addition to `PATH`, `HOME`, `LANG` and `TMPDIR`.
+    /// Variables that the command receives in addition to `PATH`, `HOME`, `TMPDIR`, the locale and the time zone. The passwords
+    /// in them are masked in logs.
     pub env: Vec<(OsString, OsString)>,
     /// Further variables, which are in no key, and are masked in logs.
     pub secrets: Secrets,
@@ -91,6 +93,8 @@ pub struct Config {
     pub helper: Option<Helper>,
     /// The channel on which the agent reports whether it is connected to its queue.
     pub status: watch::Sender<ClusterInfo>,
+    /// Whether the file of the worker's stage says `cache = true`. Only then does a job without any result count as cached.
+    pub asks_for_cache: bool,
 }
 
 impl Config {
@@ -123,6 +127,7 @@ impl Config {
             display: DisplayMode::default(),
             helper: None,
             status: watch::Sender::default(),
+            asks_for_cache: false,
         }
     }
 

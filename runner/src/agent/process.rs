@@ -1,6 +1,8 @@
 //! Runs the command of an attempt.
 
+use super::Locale;
 use super::capture::{Capture, STDERR_BYTES_MAX};
+use super::checks::Verdict;
 use super::image::{Containers, Gpus, Image, MemoryWatch, Place};
 use super::setup::Setup;
 use super::workdir::AttemptDir;
@@ -35,7 +37,7 @@ impl Process {
         setup: &Setup,
         dir: &AttemptDir,
         lease: &Lease,
-        (image, env): (&Image, Variables),
+        (image, locale, env): (&Image, &Locale, Variables),
         deadline: MonoInstant,
     ) -> io::Result<Self> {
         let (output, [stdout, stderr]) = Capture::start(setup, lease)?;
@@ -43,17 +45,25 @@ impl Process {
         let of_job: Vec<(OsString, OsString)> =
             of_job.map(|(name, value)| (name.into(), value)).collect();
         let (started, gpus) = if let Some(containers) = setup.place.containers() {
-            let (mut command, container, gpus) =
-                containers.command(setup, dir.path(), (image, &setup.argv), of_job, deadline);
+            let (mut command, container, gpus) = containers.command(
+                setup,
+                dir.path(),
+                (image, setup.command()),
+                of_job,
+                deadline,
+            );
             command.stdout(stdout).stderr(stderr);
             let started = Supervised::start_in(Some(container), command).await;
-            (started.map(|it| setup.supervisors.lend(it)), Some(gpus))
+            (
+                started.map(|command| setup.supervisors.lend(command)),
+                Some(gpus),
+            )
         } else {
             let launch = Launch {
-                argv: setup.argv.clone(),
+                argv: setup.command().to_vec(),
                 dir: dir.path().into(),
                 env: [
-                    setup.env.clone(),
+                    setup.env_in(locale),
                     setup.workspace.config.secrets.variables(),
                     of_job,
                 ]
@@ -99,7 +109,7 @@ impl Process {
         }
         let (watch, containers) = (self.memory.as_ref(), self.place.containers());
         let is_exceeded = end == Some(ContainerEnd::OutOfMemory)
-            || containers.is_some_and(|it| it.has_memory_mark(dir.path()))
+            || containers.is_some_and(|containers| containers.has_memory_mark(dir.path()))
             || watch.is_some_and(MemoryWatch::is_exceeded);
         // The victim can be a part of a pipe that has succeeded, so no command that ran at that time is trusted.
         let has_victim = watch.is_some_and(MemoryWatch::has_victim);
@@ -114,6 +124,24 @@ impl Process {
             }
             _ => return None,
         }))
+    }
+
+    /// Returns the failure of a command within the script, which replaces `exit`. A filter has a `drop_code`.
+    pub(super) fn verdict(
+        &self,
+        exit: Exit,
+        drop_code: Option<i32>,
+        setup: &Setup,
+        dir: &AttemptDir,
+    ) -> io::Result<Option<Verdict>> {
+        let Some(script) = &setup.script else {
+            return Ok(None);
+        };
+        let notes = script.take_notes(&dir.dir)?;
+        if notes.is_empty() {
+            return Ok(None);
+        }
+        Ok(script.verdict(&notes, exit, drop_code, &self.stderr()))
     }
 
     /// See [`Supervised::was_signaled`].

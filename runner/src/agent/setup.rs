@@ -1,8 +1,9 @@
 //! Prepares everything that the attempts of a command share, so that a wrong configuration fails before any job is leased.
 
+use super::checks::CheckedScript;
 use super::image::Place;
 use super::workspace::Workspace;
-use super::{Config, StartError, User};
+use super::{Config, Locale, StartError, User};
 use quorate_core::error::{Code, Error};
 use quorate_core::supervisor::pool::Pool;
 use quorate_core::supervisor::{Helper, Isolation, script};
@@ -16,8 +17,11 @@ use std::sync::Arc;
 pub(super) struct Setup {
     pub(super) workspace: Workspace,
     pub(super) place: Arc<Place>,
+    /// The command as it is written, but with the path of its program.
     pub(super) argv: Vec<OsString>,
-    /// The environment of the command, without its secrets and the variables of the job.
+    /// The script of `shell` or `bash`, which runs in place of `argv`.
+    pub(super) script: Option<CheckedScript>,
+    /// The environment of the command, without its locale, its secrets and the variables of the job.
     pub(super) env: Vec<(OsString, OsString)>,
     pub(super) helper: Helper,
     pub(super) supervisors: Arc<Pool>,
@@ -34,18 +38,36 @@ impl Setup {
         let (command, args) = argv.split_first().ok_or(StartError::EmptyCommand)?;
         let mut full = vec![program(command, dir, &place)?];
         full.extend_from_slice(args);
+        let script = CheckedScript::new(argv, &full[0], place.containers().is_some());
+        let script = script.map_err(Error::invalid)?;
         let helper = match &config.helper {
             Some(helper) => helper.clone(),
             None => super::helper::find()?,
         };
         Ok(Self {
             argv: full,
+            script,
             env: environment(config, &place),
             place,
             supervisors: Pool::new(helper.clone(), isolation(config)),
             helper,
             workspace: Workspace::new(config)?,
         })
+    }
+
+    /// Returns the command with which each attempt starts.
+    pub(super) fn command(&self) -> &[OsString] {
+        let script = self.script.as_ref();
+        script.map_or(&self.argv, |script| &script.argv)
+    }
+
+    /// Returns the environment of a command that has this locale, without its secrets and the variables of its job.
+    pub(super) fn env_in(&self, locale: &Locale) -> Vec<(OsString, OsString)> {
+        if self.place.has_image() {
+            return self.env.clone();
+        }
+        // A later value replaces an earlier one, so `--env` has precedence.
+        [locale.for_command(), self.env.clone()].concat()
     }
 
     pub(super) fn isolation(&self) -> Isolation {
@@ -73,7 +95,10 @@ fn environment(config: &Config, place: &Place) -> Vec<(OsString, OsString)> {
         Some(user) => user.home.as_ref().map(|home| ("HOME".into(), home.into())),
         None => inherited("HOME"),
     };
-    let inherited = ["PATH", "LANG", "TMPDIR"].into_iter().filter_map(inherited);
+    // On the host, each job adds its locale.
+    let lang = place.has_image().then_some("LANG");
+    let names = ["PATH", "TMPDIR"].into_iter().chain(lang);
+    let inherited = names.filter_map(inherited);
     // A later value replaces an earlier one.
     inherited
         .chain(home)

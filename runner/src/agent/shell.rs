@@ -8,7 +8,7 @@ use super::process::Variables;
 use super::scripts::Scripts;
 use super::setup::Setup;
 use super::workdir::AttemptDir;
-use super::{Config, Images, declared, manifest, stage};
+use super::{Config, Images, Locale, declared, manifest, stage};
 use crate::error::{Error, Result};
 use futures::StreamExt as _;
 use quorate_core::text::shell_word;
@@ -58,6 +58,7 @@ pub struct JobShell {
     /// It is within the directory of `setup`, and so is dropped first.
     dir: AttemptDir,
     setup: Setup,
+    locale: Locale,
     /// The variables of the job.
     env: Vec<(OsString, OsString)>,
 }
@@ -88,7 +89,9 @@ impl ShellRequest<'_> {
             .map(|(name, value)| (name.into(), value))
             .collect();
         let run = queue.open_run(self.info.pipeline.as_str(), self.info.run)?;
-        let params = key::params(self.stage, &run.view().await?.params);
+        let view = run.view().await?;
+        let params = key::params(self.stage, &view.params);
+        let locale = Locale::of_run(view.environment.as_ref(), &self.config).await;
         let input = input.map(|path| dir.path().join(path));
         let mut variables = item_variables(&params, &lease, input);
         let copied = self.copy_declared_files(&setup);
@@ -99,7 +102,12 @@ impl ShellRequest<'_> {
                 .map(|(name, value)| (name.into(), value)),
         );
         env.push(("PS1".into(), format!("{}$ ", self.stage.name).into()));
-        Ok(JobShell { dir, setup, env })
+        Ok(JobShell {
+            dir,
+            setup,
+            locale,
+            env,
+        })
     }
 
     /// Fails if the job combines items that the run has released.
@@ -199,17 +207,16 @@ impl ShellRequest<'_> {
 impl JobShell {
     /// Returns the command of the stage, as a shell needs it.
     pub fn command(&self) -> String {
-        let words = self.setup.argv.iter();
-        let words: Vec<String> = words
-            .map(|word| shell_word(&word.to_string_lossy()))
-            .collect();
-        words.join(" ")
+        command_line(&self.setup.argv)
     }
 
     /// Runs the shell with the standard streams of this process, removes its files, and returns its exit code.
     pub async fn run(mut self) -> Result<i32> {
-        self.env
-            .push(("WORK_COMMAND".into(), self.command().into()));
+        let command = match &self.setup.script {
+            Some(script) => command_line(&script.standalone()),
+            None => self.command(),
+        };
+        self.env.push(("WORK_COMMAND".into(), command.into()));
         let is_interactive = io::stdin().is_terminal();
         if is_interactive {
             self.env
@@ -222,7 +229,7 @@ impl JobShell {
                 // The variables of the job can include a PATH without a shell.
                 let mut command = Command::new("/bin/sh");
                 command.args(&argv[1..]).env_clear();
-                command.envs(self.setup.env.clone());
+                command.envs(self.setup.env_in(&self.locale));
                 command
                     .envs(self.setup.workspace.config.secrets.variables())
                     .envs(self.env.clone());
@@ -256,6 +263,11 @@ impl JobShell {
         command.args(&client.argv[2..]).env_clear().envs(client.env);
         Ok(command)
     }
+}
+
+fn command_line(argv: &[OsString]) -> String {
+    let words = argv.iter().map(|word| shell_word(&word.to_string_lossy()));
+    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Runs a shell, and returns its exit code. No usual signal ends this process meanwhile, because it has files to remove.

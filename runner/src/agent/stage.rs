@@ -3,10 +3,9 @@
 use super::files::{self, io_failure};
 use super::workdir::{AttemptDir, ROUTE};
 use quorate_core::encoding::BYTE_ORDER_MARK;
-use quorate_core::supervisor::Exit;
 use quorate_work_queue::machine::{Failure, Handover, Lease, StageInfo, StageKind, limits};
 
-/// The exit code with which a filter drops its item by default. `grep` and `test` use it for "no".
+/// The exit code with which a filter drops its item if it was stored without one.
 const EXIT_DROP: u32 = 1;
 
 /// Whether a job belongs to a pipeline of edition 2.
@@ -23,10 +22,10 @@ pub(super) fn drop_if(drop: bool) -> Handover {
     Handover { drop, routes }
 }
 
-/// Whether a command that has exited in this way drops the item of a filter.
-pub(super) fn drops(stage: &StageInfo, exit: Exit) -> bool {
+/// Returns the exit code with which a command drops its item, if the stage is a filter.
+pub(super) fn drop_code(stage: &StageInfo) -> Option<i32> {
     let code = stage.drop_exit_code.unwrap_or(EXIT_DROP).cast_signed();
-    stage.kind == StageKind::Filter && exit == Exit::Code(code)
+    (stage.kind == StageKind::Filter).then_some(code)
 }
 
 /// Reads the route file of a splitter.
