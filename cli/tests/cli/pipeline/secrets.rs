@@ -1,4 +1,5 @@
-//! Tests that the value of `--secret` reaches commands, but neither a key nor anything that is stored or printed.
+//! Tests that the value of `--secret` reaches commands, but neither a key nor anything that is stored or printed, and that
+//! the passwords in `--env` are masked too.
 
 use super::local::Project;
 use crate::support::{quorate, text};
@@ -39,7 +40,8 @@ fn contents(path: &Path) -> String {
 
 #[test]
 fn a_new_value_repeats_no_job() {
-    let project = project(r#"printf %s "$TOKEN" >> "$DIR/ran""#);
+    let project =
+        project(r#"printf %s "$TOKEN" >> "$DIR/ran"; echo 1 > "$WORK_OUTPUT_DIR/result.json""#);
     let also_in_env = format!("{RUN} --env TOKEN");
     for (line, token) in [(RUN, FIRST), (RUN, "second"), (&also_in_env, "third")] {
         let (code, printed) = run(&project, line, Some(token));
@@ -66,6 +68,30 @@ fn the_value_is_neither_stored_nor_printed() {
     for part in ["first-token", "line of it"] {
         assert!(!stored.contains(part) && !printed.contains(part), "{part}");
     }
+}
+
+#[test]
+fn a_password_in_env_is_masked_but_stays_in_the_key() {
+    let script = r#"echo "1/2 files from $DB" > "$WORK_PROGRESS_FILE"; echo ran >> "$DIR/ran"
+        test "$(cat "$WORK_ITEM_FILE")" = 1 && echo 1 > "$WORK_OUTPUT_DIR/result.json" && exit 0
+        echo "$TOKEN denied by $DB" >&2; exit 1"#;
+    let project = project(script);
+    let line = |item: u32, password: &str| {
+        format!(
+            "pipeline run p.yaml {item} --local --env DIR --env TOKEN --env DB=postgres://app:{password}@db/shop"
+        )
+    };
+    for password in ["hunter2", "hunter2", "hunter3"] {
+        let (code, printed) = run(&project, &line(1, password), Some("sesame7"));
+        assert_eq!(code, Some(0), "{printed}");
+    }
+    assert_eq!(project.read("ran"), "ran\n".repeat(2));
+
+    let (_, printed) = run(&project, &line(2, "hunter2"), Some("sesame7"));
+    let masked = "*** denied by postgres://app:***@db/shop";
+    assert!(printed.contains(masked), "{printed}");
+    let all = printed + &contents(&project.path(".quorate"));
+    assert!(!all.contains("hunter") && !all.contains("sesame"), "{all}");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The variables of `--secret`. A token changes often and changes no result, so it is in no key. The code that computes keys reads
-//! only [`Config::env`](super::Config::env), and never sees these values.
+//! only [`Config::env`](super::Config::env), and never sees these values. They are masked, and so are the passwords in that.
 
 mod mask;
+mod passwords;
 mod reader;
 
 pub(super) use mask::Mask;
@@ -83,8 +84,14 @@ impl Secrets {
         self.0.clone().into_iter().collect()
     }
 
-    pub(super) fn mask(&self) -> Mask {
-        Mask::new(self.0.values().map(|value| value.as_encoded_bytes()))
+    /// Returns the mask for these values, and for the passwords in the variables `env`.
+    pub(super) fn mask(&self, env: &[(OsString, OsString)]) -> Mask {
+        let of_variable = |(name, value): &(OsString, OsString)| {
+            passwords::of_variable(&text(name), &text(value))
+        };
+        let passwords: Vec<String> = env.iter().flat_map(of_variable).collect();
+        let values = self.0.values().map(|value| value.as_encoded_bytes());
+        Mask::new(values.chain(passwords.iter().map(String::as_bytes)))
     }
 }
 
@@ -136,6 +143,6 @@ mod tests {
     fn debug_output_has_no_value() {
         let secrets = one("TOKEN", "hunter2");
         assert_eq!(format!("{secrets:?}"), r#"{"TOKEN"}"#);
-        assert_eq!(format!("{:?}", secrets.mask()), "Mask { .. }");
+        assert_eq!(format!("{:?}", secrets.mask(&[])), "Mask { .. }");
     }
 }
