@@ -3,13 +3,15 @@
 use super::options::CopyOptions;
 use crate::connect::Connection;
 use crate::errors::{Failure, Outcome};
-use crate::output::{Output, write_out};
+use crate::output::Output;
+use crate::values::{self, Values};
 use crate::view::List;
 use clap::Args;
 use futures::TryStreamExt as _;
 use quorate_runner::{PipelineRef, WrittenFile};
 use quorate_work_queue::pipelines::{ItemView, Run, RunState};
 use serde_json::json;
+use std::pin::pin;
 
 // `group(skip)` avoids a clash with the argument group `Results` that clap derives for the subcommand.
 #[derive(Debug, Args)]
@@ -37,7 +39,6 @@ impl Results {
         output: Output,
     ) -> Outcome {
         let state = run.view().await?.state;
-        let items = || run.results().try_collect::<Vec<ItemView>>();
         if let Some(destination) = self.copy.destination() {
             let files = to
                 .runner()
@@ -47,12 +48,17 @@ impl Results {
             let files: Vec<_> = files.iter().map(document).collect();
             output.print_document(&json!({"files": files}))?;
         } else if self.lines {
-            items()
-                .await?
-                .iter()
-                .try_for_each(|result| write_out(&[&result.item.payload[..], b"\n"].concat()))?;
+            let mut results = pin!(run.results());
+            while let Some(result) = results.try_next().await? {
+                values::print_line(to, &result.item).await?;
+            }
         } else {
-            output.print(&List(items().await?))?;
+            let mut results: Vec<ItemView> = run.results().try_collect().await?;
+            let mut values = Values::new(to);
+            for result in &mut results {
+                values.load_item(&mut result.item).await?;
+            }
+            output.print(&List(results))?;
         }
         if state != RunState::Completed {
             let text = format!("run {} is {state}, so results may be missing", run.id());

@@ -3,20 +3,20 @@
 use super::cache::KeyedJob;
 use super::checkpoint::{self, Checkpoints};
 use super::display::Entry;
-use super::emit::Emitter;
-use super::files::{self, InputTimes, Layout, io_failure};
+use super::emit::{self, Emission, Emitter};
+use super::files::{self, InputTimes, Layout, io_failure, lost};
 use super::manifest;
 use super::process::Variables;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
 use super::scripts::Script;
-use super::workdir::{AttemptDir, OUTPUT};
+use super::workdir::{AttemptDir, EMIT, ITEMS};
 use super::workspace::Workspace;
 use bytes::Bytes;
 use quorate_core::lock;
 use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{blocking, is_value_or_command_result};
-use quorate_work_queue::machine::{Completion, Failure, Lease, Settlement, limits};
+use quorate_work_queue::machine::{Completion, Failure, Lease, Settlement, StageInfo};
 use quorate_work_queue::{Context, Queue};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -99,14 +99,56 @@ impl<'a> Attempt<'a> {
             .map_err(cannot_start("cannot create the work directory"))
     }
 
-    /// Removes the directory, and the secrets in a failure.
+    /// Removes the directory, and the secrets in a failure. A job fails instead of losing its only work with the directory.
     pub(super) async fn end(
         &self,
         dir: AttemptDir,
         result: Result<Settlement, Failure>,
     ) -> Result<Settlement, Failure> {
+        let result = match result {
+            Ok(Settlement::Complete(done)) => Box::pin(self.unless_misplaced(&dir, done)).await,
+            Err(failure) => Err(self.explain_missing_items(failure)),
+            other => other,
+        };
         dir.remove().await;
         result.map_err(|failure| self.workspace.mask.failure(failure))
+    }
+
+    /// Fails the job of a stage that passes nothing on, if its files are outside the output directory. Other jobs often exist only
+    /// for their side effects.
+    async fn unless_misplaced(
+        &self,
+        dir: &AttemptDir,
+        done: Completion,
+    ) -> Result<Settlement, Failure> {
+        let stage = self.lease.stage.as_deref();
+        let needs_result = stage.is_some_and(|stage| !stage.kind.filters_or_routes());
+        let has_emitted = done.handover.as_ref().is_some_and(|handover| handover.drop);
+        if needs_result && !has_emitted && done.result.is_empty() && done.outputs.is_empty() {
+            let blobs = self.workspace.blobs.as_ref();
+            let checked = lost::check_working_dir(&dir.dir, self.lease, self.scripts, blobs).await;
+            if let Err(failure) = checked {
+                let log = done.log;
+                return Err(Failure { log, ..failure });
+            }
+        }
+        Ok(Settlement::Complete(done))
+    }
+
+    /// Adds the remedy if a command has complained about the items directory, which only a stage that emits has.
+    fn explain_missing_items(&self, failure: Failure) -> Failure {
+        let path = format!("{}/{ITEMS}", AttemptDir::name_for(self.lease));
+        if self.emission() != Emission::Undeclared || !failure.log_tail.contains(&path) {
+            return failure;
+        }
+        Failure {
+            error: format!("{}; to emit items, {}", failure.error, emit::DECLARE).into(),
+            ..failure
+        }
+    }
+
+    pub(super) fn emission(&self) -> Emission {
+        Emission::of(self.lease, self.keyed)
     }
 
     /// Fills the directory. Returns `None` if the job must stop meanwhile.
@@ -135,7 +177,43 @@ impl<'a> Attempt<'a> {
         dir: &AttemptDir,
         prefix: &'a str,
     ) -> Result<Option<Emitter<'a>>, Failure> {
-        Emitter::new(self, dir, prefix).map_err(cannot_start("cannot watch for items"))
+        match (self.emission(), &self.lease.stage) {
+            (Emission::Declared | Emission::Optional, Some(stage)) => {
+                let emitter = Emitter::new(self, stage.emitted, dir, prefix).map(Some);
+                emitter.map_err(cannot_start("cannot watch for items"))
+            }
+            // The cluster passes on no output of a job that has emitted.
+            (_, Some(stage)) if stage.emitted > 0 => {
+                Err(emit::undeclared("an earlier attempt has emitted items"))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Fails if the stage of a job would not pass on what its command has written.
+    async fn check_outputs(&self, dir: &AttemptDir, stage: &StageInfo) -> Result<(), Failure> {
+        match self.emission() {
+            Emission::Impossible if stage.kind.filters_or_routes() => {
+                lost::check_no_outputs(&dir.dir, stage.kind).await
+            }
+            Emission::Undeclared if dir.dir.open_file(EMIT).is_ok() => Err(emit::undeclared(
+                "the job has written items to WORK_EMIT_FILE or to its response",
+            )),
+            Emission::Optional => {
+                let Err(lost) = lost::check_next_to_items(&dir.dir).await else {
+                    return Ok(());
+                };
+                match self.workspace.has_emits(self.queue, stage).await {
+                    Ok(false) => Ok(()),
+                    Ok(true) => Err(lost),
+                    Err(error) => Err(manifest::read_failure(
+                        "cannot read the pipeline of the job",
+                        &error,
+                    )),
+                }
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Stores the output directory under `prefix`.
@@ -144,30 +222,19 @@ impl<'a> Attempt<'a> {
         dir: &AttemptDir,
         prefix: &str,
     ) -> Result<Completion, Failure> {
+        if let Some(stage) = &self.lease.stage {
+            Box::pin(self.check_outputs(dir, stage)).await?;
+        }
         let blobs = self.workspace.blobs.as_ref().map(Blobs::with_long_retries);
-        // The next stage receives a large result as a file, whether or not this worker has a blob store.
-        let result_max = match self.lease.stage {
-            Some(_) => limits::RESULT_BYTES_MAX,
-            None => self.queue.inline_bytes_max(),
-        };
-        let layout = self.layout(prefix);
-        let storing =
-            files::store_folder(blobs.as_ref(), &dir.dir, OUTPUT, prefix, layout, result_max);
+        let result_max = self.queue.inline_bytes_max();
+        let layout = Layout::of_outputs(prefix);
+        let storing = files::store_folder(blobs.as_ref(), &dir.dir, layout, result_max);
         let stored = self.transfer(storing).await;
         stored.map_err(failed_step("cannot store the outputs"))
     }
 
     pub(super) async fn transfer<T>(&self, work: impl Future<Output = T>) -> T {
         transfer(self.workspace.blobs.as_ref(), self.context, Box::pin(work)).await
-    }
-
-    /// Returns the layout of the outputs, for an attempt that stores its files under `prefix`.
-    pub(super) fn layout(&self, prefix: &'a str) -> Layout<'a> {
-        let (stage, warning) = (self.lease.stage.as_deref(), &self.workspace.flattened);
-        match self.keyed {
-            Some(_) => Layout::Tree(prefix, 0),
-            None => Layout::Flat(stage.map(|stage| (&stage.name, warning))),
-        }
     }
 
     /// Fetches the files of the attempt. Returns the prefix for the files that it stores, and the variables of its stage.
@@ -184,9 +251,7 @@ impl<'a> Attempt<'a> {
             let folder = folder.map_err(cannot_start("cannot use the blob store"))?;
             prefix = files::prefix(&folder, self.lease);
         }
-        let times = self
-            .keyed
-            .map_or(InputTimes::AsFetched, KeyedJob::input_times);
+        let times = self.keyed.map_or(InputTimes::Real, KeyedJob::input_times);
         let input = files::fetch_inputs(blobs, self.lease, times, &dir.dir)
             .await
             .map_err(cannot_start("cannot fetch the inputs"))?;
@@ -203,10 +268,12 @@ impl<'a> Attempt<'a> {
                 .await
                 .map_err(cannot_start("cannot fetch the items"))?;
         }
-        times
-            .set_for_directories(&dir.dir)
-            .await
-            .map_err(cannot_start("cannot fetch the inputs"))?;
+        if self.lease.stage.is_some() {
+            times
+                .set_for_directories(&dir.dir)
+                .await
+                .map_err(cannot_start("cannot fetch the inputs"))?;
+        }
         if let Some(data) = &self.lease.checkpoint {
             checkpoint::restore(data, &dir.dir, blobs)
                 .await

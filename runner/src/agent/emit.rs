@@ -3,23 +3,29 @@
 //! A command emits an item by appending a line to the *emit file*, `WORK_EMIT_FILE`, or by putting a file or directory into the
 //! *items directory*, `WORK_OUTPUT_DIR/items`. An item is identified by its number, so every attempt must number the items alike,
 //! however the agent is scheduled. First come the lines, or the entries that were renamed into the directory, in the order in
-//! which the command produced them. The other entries follow by name after exit code 0. They are not emitted as soon as they are
+//! which the command produced them. The other entries follow in natural order after exit code 0. They are not emitted as soon as they are
 //! closed, because a command that crashes closes its incomplete files too, and the next attempt could not replace the item.
 //! An entry that was written in place stays one of the others if a rename replaces it.
+//!
+//! Each attempt sends all its items, so that the cluster can compare them with those of earlier attempts.
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, has_result};
+use super::cache::KeyedJob;
 use super::cache::entry::Recorder;
-use super::files::{self, Layout, io_failure};
+use super::files::{self, Layout, io_failure, lost};
 use super::workdir::{AttemptDir, EMIT, ITEMS};
 use crate::agent::new_item;
+use crate::order;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_core::error::Code;
+use quorate_core::error::{Code, Error};
+use quorate_core::fixed_words::has_other_items;
 use quorate_core::system::Watch;
 use quorate_work_queue::Context;
 use quorate_work_queue::files::Blobs;
 use quorate_work_queue::internal::{Dir, blocking};
-use quorate_work_queue::machine::{Failure, Item, limits};
+use quorate_work_queue::machine::{Failure, Item, Lease, limits};
+use rustix::fs::FileType;
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Seek as _};
 use std::time::Duration;
@@ -35,14 +41,66 @@ const UPLOADS_MAX: usize = 8;
 /// Number of bytes of the emit file that are read again, to notice that the command overwrites the file.
 const TAIL_BYTES: usize = 256;
 
-/// Numbers the items of an attempt, and sends those that no earlier attempt has emitted.
+/// The remedy for a job that emits in a stage that does not.
+pub(super) const DECLARE: &str = "add `emits = true` to the stage";
+
+/// Whether a job emits items.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Emission {
+    /// It belongs to no pipeline, or to a kind of stage that cannot emit.
+    Impossible,
+    /// Its stage lacks `emits`, so its output is its only item.
+    Undeclared,
+    /// Its stage has `emits`, and passes on nothing else.
+    Declared,
+    /// Its pipeline has no edition, so it can emit whether or not its stage has `emits`.
+    Optional,
+}
+
+impl Emission {
+    /// `keyed` is `None` unless the job belongs to a pipeline of edition 2.
+    pub(super) fn of(lease: &Lease, keyed: Option<&KeyedJob>) -> Self {
+        if !lease.stage.as_ref().is_some_and(|stage| stage.kind.emits()) {
+            return Self::Impossible;
+        }
+        match keyed {
+            Some(job) if job.emits() => Self::Declared,
+            Some(_) => Self::Undeclared,
+            None => Self::Optional,
+        }
+    }
+}
+
+/// Returns the failure of a job that emits in a stage without `emits`.
+pub(super) fn undeclared(cause: &str) -> Failure {
+    Failure::dead(format!("{cause}, but its stage does not emit; {DECLARE}"))
+}
+
+/// Returns the failure for items that the cluster has refused. Those that differ from the items of an earlier attempt are invalid.
+pub(super) fn refused(error: &Error) -> Failure {
+    if has_other_items(&error.detail) {
+        return other_items(&error.detail);
+    }
+    Failure {
+        retry: !matches!(error.code, Code::InvalidArgument | Code::TooLarge),
+        ..Failure::new(format!("cannot emit items: {}", error.detail))
+    }
+}
+
+fn other_items(cause: &str) -> Failure {
+    Failure::dead(format!(
+        "{cause}; to replace the earlier items, repeat `quorate pipeline run`, or add `--resume --from STAGE`"
+    ))
+}
+
+/// Numbers and sends the items of an attempt.
 pub(super) struct Outbox<'a> {
     context: &'a Context,
     /// The index of the next item.
     next: u32,
     /// The number of items of earlier attempts.
     emitted: u32,
-    /// Receives all items for the cache, including those that are not sent.
+    /// Receives all items for the cache.
     recorder: Option<&'a Recorder>,
 }
 
@@ -56,29 +114,17 @@ impl<'a> Outbox<'a> {
         }
     }
 
-    /// Skips as many of the next `count` items as earlier attempts have emitted, and returns their number.
-    fn skip(&mut self, count: usize) -> usize {
-        let known = self.emitted.saturating_sub(self.next);
-        let skipped = known.min(u32::try_from(count).unwrap_or(u32::MAX));
-        self.next += skipped;
-        skipped as usize
-    }
-
-    async fn send(&mut self, mut items: Vec<Item>) -> Result<(), Failure> {
+    async fn send(&mut self, items: Vec<Item>) -> Result<(), Failure> {
         if let Some(recorder) = self.recorder {
             recorder.record(&items);
         }
-        items.drain(..self.skip(items.len()));
         let first = self.next;
         self.next = first.saturating_add(items.len().try_into().unwrap_or(u32::MAX));
         if items.is_empty() {
             return Ok(());
         }
         let sent = self.context.emit(first, items).await;
-        sent.map_err(|error| Failure {
-            retry: !matches!(error.code, Code::InvalidArgument | Code::TooLarge),
-            ..Failure::new(format!("cannot emit items: {}", error.detail))
-        })
+        sent.map_err(|error| refused(&error))
     }
 
     /// Emits each complete line of `text` that is not empty, and removes it. At the end, the last line needs no line break.
@@ -98,10 +144,11 @@ impl<'a> Outbox<'a> {
         let lines = lines
             .map(line_content)
             .filter(|line| !line.trim_ascii().is_empty());
-        let items = Vec::from_iter(lines.map(|line| {
+        let items = lines.map(|line| {
             let is_json = serde_json::from_slice::<&serde_json::value::RawValue>(line).is_ok();
             new_item(Bytes::copy_from_slice(line), is_json)
-        }));
+        });
+        let items = items.collect();
         text.drain(..end);
         self.send(items).await
     }
@@ -109,7 +156,7 @@ impl<'a> Outbox<'a> {
     /// Fails if an earlier attempt has emitted more items. The run would otherwise continue with a mixture of both attempts.
     pub(super) fn finish(&self) -> Result<(), Failure> {
         quorate_work_queue::internal::check_repeated(self.next, self.emitted)
-            .map_err(|fail| Failure::new(fail.0))
+            .map_err(|dead| other_items(&dead.0))
     }
 }
 
@@ -125,7 +172,7 @@ pub(super) struct Emitter<'a> {
     dir: Dir,
     blobs: Option<Blobs>,
     prefix: &'a str,
-    layout: Layout<'a>,
+    emission: Emission,
     renamed: Watch<'a>,
     next_poll: Instant,
     /// The entries that were emitted.
@@ -139,29 +186,22 @@ pub(super) struct Emitter<'a> {
 }
 
 impl<'a> Emitter<'a> {
-    /// Creates the items directory, if the job belongs to a stage that can emit. The items' files are stored below `prefix`.
+    /// Creates the items directory for a job whose earlier attempts have `emitted` items. The items' files are stored below `prefix`.
     pub(super) fn new(
         attempt: &Attempt<'a>,
+        emitted: u32,
         dir: &AttemptDir,
         prefix: &'a str,
-    ) -> Result<Option<Self>, Failure> {
-        let Some(stage) = attempt
-            .lease
-            .stage
-            .as_ref()
-            .filter(|stage| stage.kind.emits())
-        else {
-            return Ok(None);
-        };
+    ) -> Result<Self, Failure> {
         dir.dir.create_dir(ITEMS).map_err(io_failure(ITEMS))?;
         let renamed = attempt.workspace.renames.watch(&dir.path().join(ITEMS));
-        Ok(Some(Self {
+        Ok(Self {
             outbox: Outbox::new(
                 attempt.context,
-                stage.emitted,
+                emitted,
                 attempt.keyed.and_then(|job| job.recorder.as_ref()),
             ),
-            layout: attempt.layout(prefix),
+            emission: attempt.emission(),
             dir: dir.dir.clone(),
             blobs: attempt
                 .workspace
@@ -175,7 +215,7 @@ impl<'a> Emitter<'a> {
             offset: None,
             line: Vec::new(),
             tail: Vec::new(),
-        }))
+        })
     }
 
     /// Emits items until the command has `succeeded`, and then the remaining ones. Returns whether the command has emitted an
@@ -199,29 +239,54 @@ impl<'a> Emitter<'a> {
                 "the command writes to WORK_EMIT_FILE and renames files into WORK_OUTPUT_DIR/items; use only one of the two",
             ));
         }
-        // The items are not outputs of the job, so their directory is removed. Usually it is empty.
-        let dir = self.dir.clone();
-        let listed = blocking(move || match dir.remove_empty_dir(ITEMS) {
-            Ok(()) => Ok(None),
-            Err(_) => dir.dir(ITEMS)?.entries(ENTRIES_MAX + 1).map(Some),
-        });
-        let listed = listed.await.map_err(io_failure(ITEMS))?;
-        let is_removed = listed.is_none();
-        let listed = listed.into_iter().flatten();
-        let mut rest = Vec::from_iter(listed.map(|entry| entry.name));
-        rest.retain(|name| !self.names.contains(name));
-        rest.sort();
+        let rest = self.remaining_entries().await?;
+        let has_emitted = self.offset.is_some() || !self.names.is_empty() || !rest.is_empty();
+        if has_emitted || self.emission == Emission::Declared {
+            lost::check_next_to_items(&self.dir).await?;
+        }
         self.entries(rest).await?;
         self.outbox.finish()?;
-        if !is_removed {
+        // The items are not outputs of the job.
+        if !self.names.is_empty() {
             let dir = self.dir.clone();
-            let removed = blocking(move || {
-                let (parent, name) = ITEMS.split_once('/').unwrap_or_default();
-                dir.dir(parent)?.remove_dir(name, "")
-            });
+            let (parent, name) = ITEMS.split_once('/').unwrap_or_default();
+            let removed = blocking(move || dir.dir(parent)?.remove_dir(name, ""));
             removed.await.map_err(io_failure(ITEMS))?;
         }
-        Ok(self.offset.is_some() || !self.names.is_empty())
+        Ok(has_emitted)
+    }
+
+    /// Returns the entries that were not emitted while the command ran, in their order.
+    async fn remaining_entries(&self) -> Result<Vec<Vec<u8>>, Failure> {
+        let dir = self.dir.clone();
+        let listed = blocking(move || dir.dir(ITEMS)?.entries(ENTRIES_MAX + 1));
+        let listed = listed.await.map_err(io_failure(ITEMS))?;
+        let mut names = Vec::new();
+        for entry in listed {
+            let name = String::from_utf8_lossy(&entry.name);
+            if name.starts_with('.') {
+                if self
+                    .dir
+                    .remove_empty_dir(&format!("{ITEMS}/{name}"))
+                    .is_ok()
+                {
+                    continue;
+                }
+                // It can be the incomplete file of a step that has failed, so it is not passed on either.
+                return Err(Failure::dead(format!(
+                    "WORK_OUTPUT_DIR/items/{name} would be lost, because a dot at the start of a name marks an unfinished \
+                     item; rename it, remove it, or put it into the directory of an item"
+                )));
+            }
+            if !entry.is(FileType::RegularFile) && !entry.is(FileType::Directory) {
+                return Err(files::special_file(&format!("items/{name}")));
+            }
+            if !self.names.contains(&entry.name) {
+                names.push(entry.name);
+            }
+        }
+        order::sort_names(&mut names);
+        Ok(names)
     }
 
     async fn lines(&mut self, is_end: bool) -> Result<(), Failure> {
@@ -274,14 +339,10 @@ impl<'a> Emitter<'a> {
                 )));
             }
         }
-        // The record needs the files of this attempt, because an earlier one may have had another key.
-        if self.outbox.recorder.is_none() {
-            names.drain(..self.outbox.skip(names.len()));
-        }
-        let (blobs, dir, prefix) = (self.blobs.as_ref(), &self.dir, self.prefix);
+        let blobs = self.blobs.as_ref();
         let mut stored = Vec::with_capacity(names.len());
         for (index, name) in (u64::from(self.outbox.next)..).zip(names) {
-            stored.push(store(blobs, dir, prefix, self.layout.of_item(index), name));
+            stored.push(store(blobs, &self.dir, self.prefix, index, name));
         }
         let mut stored = stream::iter(stored)
             .buffered(UPLOADS_MAX)
@@ -298,28 +359,29 @@ async fn store(
     blobs: Option<&Blobs>,
     dir: &Dir,
     prefix: &str,
-    layout: Layout<'_>,
+    index: u64,
     name: Vec<u8>,
 ) -> Result<Item, Failure> {
-    let Ok(name) = String::from_utf8(name) else {
-        return Err(Failure::dead(
-            "the name of an item is not UTF-8; choose another name",
-        ));
+    let Ok(name) = std::str::from_utf8(&name) else {
+        let path = format!("items/{}", String::from_utf8_lossy(&name));
+        return Err(files::not_utf8(&path));
     };
-    let (folder, prefix) = (format!("{ITEMS}/{name}"), format!("{prefix}/items/{name}"));
+    let layout = Layout::of_item(prefix, index, name);
     let payload = serde_json::json!({ "name": name }).to_string();
     let mut item = new_item(payload.into(), true);
-    if dir.dir(&folder).is_ok() {
-        let result_max = limits::RESULT_BYTES_MAX;
-        let stored = files::store_folder(blobs, dir, &folder, &prefix, layout, result_max).await?;
-        item.inputs = stored.outputs;
-        if !stored.result.is_empty() {
+    if dir.dir(&layout.folder()).is_ok() {
+        let result_max = blobs.map_or(limits::INLINE_BYTES_MAX, |_| limits::RESULT_BYTES_MAX);
+        let stored = files::store_folder(blobs, dir, layout, result_max).await?;
+        if has_result(&stored) {
             item.payload = stored.result;
+            item.payload_is_json = stored.result_is_json;
         }
+        item.inputs = stored.outputs;
     } else {
-        let (file, _) = files::open(dir, ITEMS, &name).await?;
+        let (file, _) = files::open(dir, ITEMS, name).await?;
         let blobs = blobs.ok_or(quorate_work_queue::files::BlobError::NoStore)?;
-        item.inputs.push(blobs.store_file(file, &prefix).await?);
+        item.inputs
+            .push(blobs.store_file(file, &layout.prefix()).await?);
     }
     Ok(item)
 }

@@ -3,6 +3,7 @@
 use super::cache::key::is_keyed_label;
 use super::files::{self, FileTime, InputTimes, io_failure};
 use super::workdir::{AttemptDir, MANIFEST};
+use crate::value::{JsonFile, take_value_file, value_file};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -10,8 +11,8 @@ use futures::future::try_join_all;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use quorate_core::error::{Code, Error};
 use quorate_work_queue::Queue;
-use quorate_work_queue::files::Blobs;
-use quorate_work_queue::internal::{is_value_or_command_result, load_failure};
+use quorate_work_queue::files::{BlobError, Blobs};
+use quorate_work_queue::internal::{blocking, load_failure};
 use quorate_work_queue::machine::{
     Answer, BatchId, Blob, Failure, Item, JobId, Lease, Query, State,
 };
@@ -19,8 +20,10 @@ use quorate_work_queue::service::with_timeout;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Number of children that are read at a time.
@@ -108,8 +111,11 @@ pub(super) async fn fetch_children(
         let (children, next) = page.and_then(Answer::results).map_err(|error| {
             read_failure(&format!("the manifest of {batch} cannot be read"), &error)
         })?;
-        for child in &children {
+        for mut child in children {
+            let inline = child.result.as_deref().unwrap_or_default();
+            let large = take_value_file(inline, &mut child.outputs);
             let (result, result_base64) = match &child.result {
+                _ if large.is_some() => (Some(RawValue::NULL.to_owned()), None),
                 Some(result) => json_or_base64(result, child.result_is_json),
                 None => (None, None),
             };
@@ -122,7 +128,14 @@ pub(super) async fn fetch_children(
                 result_base64,
                 outputs: list_files(queue, &child.outputs, child.index, to).await?,
             };
-            write_line(&mut manifest, &line).map_err(io_failure(MANIFEST))?;
+            let written = match &large {
+                Some(file) => {
+                    let json = fetch_large(queue, file, dir).await?;
+                    write_large_line(&mut manifest, &line, json).await
+                }
+                None => write_line(&mut manifest, &line),
+            };
+            written.map_err(io_failure(MANIFEST))?;
         }
         if next.is_none() {
             return manifest.flush().map_err(io_failure(MANIFEST));
@@ -140,44 +153,54 @@ pub(super) async fn fetch_items(
     dir: &AttemptDir,
     blobs: Option<&Blobs>,
 ) -> Result<(), Failure> {
-    let (mut manifest, mut payloads) = (create(dir, MANIFEST)?, create(dir, dir.item)?);
+    let mut manifest = create(dir, MANIFEST)?;
+    let mut payloads = create(dir, dir.item)?;
     let mut groups = pin!(items(queue, lease, times).try_chunks(DOWNLOADS_MAX));
-    while let Some(group) = groups.try_next().await.map_err(|error| error.1)? {
+    while let Some(mut group) = groups.try_next().await.map_err(|error| error.1)? {
+        let large: Vec<Option<Blob>> = group
+            .iter_mut()
+            .map(|(_, item, _)| take_value_file(&item.payload, &mut item.inputs))
+            .collect();
         let mut downloads = Vec::with_capacity(group.len());
-        for (index, item) in &group {
-            let time = times.for_item(&item.labels)?;
-            let to = blobs.map(|blobs| (blobs, time, dir));
+        for (index, item, time) in &group {
+            let to = blobs.map(|blobs| (blobs, *time, dir));
             downloads.push(list_files(queue, &item.inputs, *index, to));
         }
-        for ((index, item), inputs) in group.iter().zip(try_join_all(downloads).await?) {
-            write_line(&mut manifest, &ItemLine::new(*index, item, inputs))
-                .and_then(|()| payloads.write_all(&item.payload))
-                .and_then(|()| writeln!(payloads))
-                .map_err(io_failure(MANIFEST))?;
+        let listed = try_join_all(downloads).await?;
+        for (((index, item, _), inputs), large) in group.iter().zip(listed).zip(large) {
+            let mut line = ItemLine::new(*index, item, inputs);
+            let written = if let Some(file) = &large {
+                let json = fetch_large(queue, file, dir).await?;
+                line.payload = Some(RawValue::NULL.to_owned());
+                line.payload_base64 = None;
+                let appended = append(&mut payloads, Arc::clone(&json)).await;
+                appended.and(write_large_line(&mut manifest, &line, json).await)
+            } else {
+                write_line(&mut manifest, &line).and_then(|()| payloads.write_all(&item.payload))
+            };
+            let ended = written.and_then(|()| writeln!(payloads));
+            ended.map_err(io_failure(MANIFEST))?;
         }
     }
     let flushed = manifest.flush().and(payloads.flush());
     flushed.map_err(io_failure(MANIFEST))
 }
 
-/// Returns the manifest of such a job for an endpoint. It also contains the large payloads, because an endpoint may receive no files.
+/// Returns the manifest of such a job for an endpoint.
 pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure> {
-    let too_large = || {
+    let too_large = |bytes: u64| {
         Failure::dead(format!(
-            "the manifest has more than {BODY_BYTES_MAX} bytes; use a command, or a reduce stage"
+            "the manifest has at least {bytes} bytes, but the limit for an endpoint is {BODY_BYTES_MAX}; use a command, or a reduce stage"
         ))
     };
-    let mut items = Box::pin(items(queue, lease, InputTimes::AsFetched));
+    let mut items = Box::pin(items(queue, lease, InputTimes::Real));
     let mut manifest = Vec::new();
-    while let Some((index, mut item)) = items.try_next().await? {
-        if item.payload.is_empty() {
+    while let Some((index, mut item, _)) = items.try_next().await? {
+        if let Some(file) = value_file(&item.payload, &item.inputs) {
             // A payload that cannot fit is not loaded, because it could exhaust the memory of the worker.
-            let payload = item
-                .inputs
-                .iter()
-                .rfind(|file| is_value_or_command_result(file));
-            if payload.is_some_and(|file| file.size > (BODY_BYTES_MAX - manifest.len()) as u64) {
-                return Err(too_large());
+            let bytes = file.size.saturating_add(manifest.len() as u64);
+            if bytes > BODY_BYTES_MAX as u64 {
+                return Err(too_large(bytes));
             }
             let loaded = queue.load_item(&mut item).await.map_err(load_failure);
             loaded.map_err(files::name_blob_setting)?;
@@ -188,29 +211,30 @@ pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure>
         let inputs = list_files(queue, &item.inputs, index, None).await?;
         let line = ItemLine::new(index, &item, inputs);
         if write_line(&mut manifest, &line).is_err() || manifest.len() > BODY_BYTES_MAX {
-            return Err(too_large());
+            return Err(too_large(manifest.len() as u64));
         }
     }
     Ok(manifest.into())
 }
 
-/// Returns the items that a job combines, with their indexes. Their JSON has no line breaks.
+/// Returns the items that a job combines, with their indexes and the times of their files. Their JSON has no line breaks.
 fn items(
     queue: &Queue,
     lease: &Lease,
     times: InputTimes,
-) -> impl Stream<Item = Result<(u32, Item), Failure>> + Send + use<> {
+) -> impl Stream<Item = Result<(u32, Item, FileTime), Failure>> + Send + use<> {
     let items = queue.job_items(lease.job).zip(futures::stream::iter(0..));
     let has_key = super::stage::is_edition_2(lease);
     items.map(move |(view, index)| {
         let unreadable = |error: Error| read_failure("cannot read the items", &error).uncounted();
         let mut item = view.map_err(unreadable)?.item;
+        let time = times.for_item(&item.labels)?;
         item.labels
             .retain(|(key, _)| !has_key || is_keyed_label(key, times));
         if item.payload_is_json {
             item.payload = files::minified(&item.payload);
         }
-        Ok((index, item))
+        Ok((index, item, time))
     })
 }
 
@@ -251,7 +275,7 @@ fn json_or_base64(value: &[u8], is_json: bool) -> (Option<Box<RawValue>>, Option
     }
 }
 
-fn create(dir: &AttemptDir, name: &str) -> Result<BufWriter<std::fs::File>, Failure> {
+fn create(dir: &AttemptDir, name: &str) -> Result<BufWriter<File>, Failure> {
     let file = dir.dir.create_file(name).map_err(io_failure(name))?;
     Ok(BufWriter::new(file))
 }
@@ -259,6 +283,35 @@ fn create(dir: &AttemptDir, name: &str) -> Result<BufWriter<std::fs::File>, Fail
 fn write_line(out: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
     serde_json::to_writer(&mut *out, line)?;
     out.write_all(b"\n")
+}
+
+/// Fetches a large payload or result. A job receives it even if its worker fetches no other files of the items.
+async fn fetch_large(
+    queue: &Queue,
+    file: &Blob,
+    dir: &AttemptDir,
+) -> Result<Arc<JsonFile>, Failure> {
+    let blobs = queue.required_blobs().map_err(|_| BlobError::NoStore)?;
+    Ok(Arc::new(files::fetch_json(blobs, file, &dir.dir).await?))
+}
+
+/// Writes a line in which `json` replaces the first `null`. Only numbers and names precede the value of a line.
+async fn write_large_line(
+    out: &mut BufWriter<File>,
+    line: &(impl Serialize + Sync),
+    json: Arc<JsonFile>,
+) -> io::Result<()> {
+    let text = serde_json::to_string(line)?;
+    let (before, after) = text.split_once(":null").expect("the value is null");
+    write!(out, "{before}:")?;
+    append(out, json).await?;
+    writeln!(out, "{after}")
+}
+
+async fn append(out: &mut BufWriter<File>, json: Arc<JsonFile>) -> io::Result<()> {
+    out.flush()?;
+    let mut file = out.get_ref().try_clone()?;
+    blocking(move || json.write_to(&mut file)).await
 }
 
 #[cfg(test)]

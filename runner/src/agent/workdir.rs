@@ -6,8 +6,9 @@
 use super::process::Variables;
 use super::scripts::{Script, normalized};
 use super::{StartError, User};
+use crate::value::value_file;
 use quorate_work_queue::internal::Dir;
-use quorate_work_queue::machine::{Lease, Stage, StageKind};
+use quorate_work_queue::machine::{Blob, Lease, Stage, StageKind};
 use quorate_work_queue::schedules::Schedule;
 use rustix::fs::{FileType, FlockOperation, flock};
 use rustix::io::Errno;
@@ -34,6 +35,20 @@ const JSON_ITEM: &str = "item.json";
 pub(super) const RESERVED: [&str; 9] = [
     CHECKPOINT, EMIT, INPUT, ITEM, JSON_ITEM, MANIFEST, OUTPUT, PROGRESS, ROUTE,
 ];
+
+/// Returns the input that is the payload of a job, because it is the large result of an earlier stage.
+pub(super) fn large_payload(lease: &Lease) -> Option<&Blob> {
+    value_file(&lease.payload, &lease.inputs).filter(|_| lease.stage.is_some())
+}
+
+/// Returns the name of the file with the payload.
+pub(super) fn item_name(lease: &Lease) -> &'static str {
+    if lease.payload_is_json || large_payload(lease).is_some() {
+        JSON_ITEM
+    } else {
+        ITEM
+    }
+}
 
 /// Returns the default parent of the directories of a user's agents. The usual name belongs to the first user who has run one.
 pub(super) fn default_path(temp_dir: &Path, uid: u32) -> PathBuf {
@@ -161,7 +176,7 @@ impl AttemptDir {
         format!("{}-{}", lease.job, lease.id)
     }
 
-    /// Creates the directory with these scripts, and writes the payload.
+    /// Creates the directory with these scripts, and writes the payload unless it is fetched with the inputs.
     pub(super) fn create(agent: &AgentDir, lease: &Lease, scripts: &[Script]) -> io::Result<Self> {
         let name = Self::name_for(lease);
         let dir = agent.dir.create_dir(&name)?;
@@ -169,11 +184,7 @@ impl AttemptDir {
             path: agent.path.join(&name),
             parent: agent.dir.clone(),
             name,
-            item: if lease.payload_is_json {
-                JSON_ITEM
-            } else {
-                ITEM
-            },
+            item: item_name(lease),
             dir,
         };
         for script in scripts {
@@ -187,8 +198,10 @@ impl AttemptDir {
         for folder in [INPUT, OUTPUT, CHECKPOINT] {
             created.dir.create_dir(folder)?;
         }
-        let mut item = created.dir.create_file(created.item)?;
-        item.write_all(&lease.payload)?;
+        if large_payload(lease).is_none() {
+            let mut item = created.dir.create_file(created.item)?;
+            item.write_all(&lease.payload)?;
+        }
         Ok(created)
     }
 
@@ -202,7 +215,10 @@ impl AttemptDir {
         std::fs::create_dir_all(path.parent().unwrap_or(&self.path))?;
         script.copy_to(&path)?;
         if let Some((uid, gid)) = user {
-            for new in path.ancestors().take_while(|it| *it != self.path.as_path()) {
+            for new in path
+                .ancestors()
+                .take_while(|new| *new != self.path.as_path())
+            {
                 std::os::unix::fs::lchown(new, Some(uid.as_raw()), Some(gid.as_raw()))?;
             }
         }

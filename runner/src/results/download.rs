@@ -5,10 +5,12 @@ pub(crate) use super::staging::{Staging, place};
 use crate::agent::output_paths;
 use crate::error::{Error, Result};
 use crate::hashes::stamp::sha256_in_background;
+use crate::value::{JsonFile, take_value_file, value_file};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::Reason;
 use quorate_core::system::sync_dir;
 use quorate_work_queue::files::{Blob, Blobs};
+use quorate_work_queue::internal::{blocking, is_value_or_command_result};
 use quorate_work_queue::pipelines::Item;
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -25,6 +27,27 @@ pub enum Content<'a> {
     Result(&'a [u8]),
     /// A file in the blob store.
     File(&'a Blob),
+}
+
+impl Content<'_> {
+    /// Whether it is a payload or a result of any size, whose name no command has chosen.
+    pub(crate) fn is_value(self) -> bool {
+        match self {
+            Self::Result(_) => true,
+            Self::File(file) => is_value_or_command_result(file),
+        }
+    }
+}
+
+/// Fetches a large payload or result into a temporary file.
+pub async fn fetch_json(store: &Blobs, blob: &Blob) -> Result<JsonFile> {
+    let unwritable = |error| Error::file(&std::env::temp_dir(), error);
+    let file = tempfile::tempfile().map_err(unwritable)?;
+    store
+        .copy(blob, file.try_clone().map_err(unwritable)?)
+        .await?;
+    let checked = blocking(move || JsonFile::check(file)).await;
+    checked.map_err(|error| Error::refused(format!("cannot read {} as JSON: {error}", blob.uri)))
 }
 
 /// Fails without a blob store.
@@ -74,8 +97,13 @@ pub fn named<'a>(
     index: Option<u32>,
 ) -> impl Iterator<Item = (String, Content<'a>)> + use<'a> {
     let mut blobs = files.to_vec();
-    let mut contents: Vec<Content<'_>> = files.iter().map(Content::File).collect();
-    if !result.is_empty() {
+    take_value_file(result, &mut blobs);
+    let large = value_file(result, files);
+    let others = files
+        .iter()
+        .filter(|file| !large.is_some_and(|large| std::ptr::eq(*file, large)));
+    let mut contents: Vec<Content<'_>> = others.map(Content::File).collect();
+    if large.is_some() || !result.is_empty() {
         // The result comes first, so that no file takes its name.
         let blob = Blob {
             uri: name.into(),
@@ -83,7 +111,7 @@ pub fn named<'a>(
             size: 0,
         };
         blobs.insert(0, blob);
-        contents.insert(0, Content::Result(result));
+        contents.insert(0, large.map_or(Content::Result(result), Content::File));
     }
     output_paths(&blobs, index).into_iter().zip(contents)
 }
@@ -174,7 +202,7 @@ async fn has_content(path: &Path, content: &Content<'_>) -> bool {
 }
 
 pub(crate) fn payload_name(item: &Item) -> &'static str {
-    if item.payload_is_json {
+    if item.payload_is_json || value_file(&item.payload, &item.inputs).is_some() {
         "result.json"
     } else {
         "result"
@@ -184,7 +212,9 @@ pub(crate) fn payload_name(item: &Item) -> &'static str {
 /// Returns the name and the content of the file for a payload. Many payloads share a directory, so each is named
 /// after the first file or directory of its item, or else after its input.
 pub(crate) fn payload_of<'a>(item: &'a Item, files: &[Blob], suffix: &str) -> (String, &'a [u8]) {
-    let file = output_paths(files.get(..1).unwrap_or_default(), None).pop();
+    let large = value_file(&item.payload, files);
+    let first = files.iter().find(|file| Some(*file) != large);
+    let file = first.and_then(|file| output_paths(std::slice::from_ref(file), None).pop());
     let file = file.as_deref().and_then(|path| path.split('/').next());
     let payload = serde_json::from_slice::<Value>(&item.payload).ok();
     // This is the payload of a file in `items/`, which only repeats its name.

@@ -1,9 +1,13 @@
 //! Writes the results of a run to a directory.
 
+mod collisions;
 mod directory;
 pub mod download;
+mod input_files;
 mod staging;
 mod warnings;
+
+pub(crate) use input_files::InputFiles;
 
 use crate::agent::{Outlook, ResultItem};
 use crate::definition::Definition;
@@ -55,16 +59,6 @@ pub struct Removals {
     pub blocked: BTreeSet<String>,
 }
 
-/// The input files of a run. The results alone do not reveal them, because a stage can drop items.
-pub(crate) struct InputFiles {
-    /// The directory to which the paths of the results are relative.
-    pub(crate) root: Option<PathBuf>,
-    /// The absolute paths.
-    pub(crate) paths: Vec<PathBuf>,
-    /// Those of the files that `--exclude` leaves out.
-    pub(crate) excluded: Vec<PathBuf>,
-}
-
 /// A file that the directory has for a result.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -95,8 +89,6 @@ pub(crate) struct RunResults {
     /// When the run was started or last asked for.
     requested_ms: u64,
     completeness: Completeness,
-    /// The stages other than filters and splitters in which a job has passed nothing on.
-    silent_stages: BTreeSet<Name>,
     items: Vec<ResultItem>,
     /// The files of each item.
     files: Vec<Vec<Blob>>,
@@ -157,7 +149,7 @@ impl Delivery {
         events: &Events,
     ) -> Result<Vec<WrittenFile>> {
         let mut results = read_results(runner, run).await?;
-        warnings::of_results(&results.items, &results.files, events);
+        warnings::of_results(&results, self.inputs.as_ref(), events)?;
         // The store may lack a result that the directory has under another path.
         let stand_ins = self.stand_ins(runner)?;
         results.store = results
@@ -189,7 +181,6 @@ impl Delivery {
             fingerprint,
             requested_ms: u64::MAX,
             completeness: Completeness::Complete,
-            silent_stages: outlook.silent_stages.clone(),
             files: files_of(&outlook.results, store.as_ref()).await?,
             items: outlook.results.clone(),
             store,
@@ -235,6 +226,7 @@ async fn read_results(runner: &Runner, run: &Run) -> Result<RunResults> {
         .await?;
     let result = |view: ItemView| ResultItem {
         stage: view.stage,
+        input: view.path.first().copied(),
         item: view.item,
         is_known: true,
     };
@@ -244,10 +236,6 @@ async fn read_results(runner: &Runner, run: &Run) -> Result<RunResults> {
         store = runner.store.existing().await?;
         download::require_store(store.as_ref())?;
     }
-    let silent = view
-        .stages
-        .iter()
-        .filter(|stage| stage.dropped > 0 && !stage.kind.filters_or_routes());
     let completeness = match view.state {
         RunState::Completed if view.stages.iter().all(|stage| stage.skipped == 0) => {
             Completeness::Complete
@@ -261,7 +249,6 @@ async fn read_results(runner: &Runner, run: &Run) -> Result<RunResults> {
         fingerprint: view.fingerprint.unwrap_or_default(),
         requested_ms: view.requested.unwrap_or(view.created).0,
         completeness,
-        silent_stages: silent.map(|stage| stage.name.clone()).collect(),
         params: view.params,
         files: files_of(&items, store.as_ref()).await?,
         items,

@@ -2,7 +2,11 @@
 
 use super::{Bench, stage, with};
 use crate::support::{Dev, until};
-use serde_json::json;
+use serde_json::{Value, json};
+
+fn emitting(script: &str) -> Value {
+    with(stage("emit", "map", &[], script), "emits", json!(true))
+}
 
 /// The first attempt of `emit` continues only after the next stage has seen its items. It then crashes with an incomplete item.
 #[test]
@@ -15,17 +19,14 @@ fn items_start_while_their_command_runs_and_a_second_attempt_does_not_repeat_the
             cd "$out/items"; for name in b a; do echo $name > .new; mv .new $name; done
             printf c > c; {crash}; echo '!' >> c; mkdir d; echo '"d"' > d/result.json
         else
-            echo 1 > "$result"; touch "$WORK_EMIT_FILE"
+            true
         fi"#
     );
     let see = r#"set -- "$WORK_INPUT_DIR"/*; if [ -e "$1" ]; then n=$(cat "$1"); touch "$DIR/2-$n"; else touch "$DIR/1-$n"; fi
         echo "\"$(echo $n | tr -d '"')\"" > "$result""#;
     let bench = Bench::new(
         Dev::start(),
-        &[
-            stage("emit", "map", &[], &emit),
-            stage("see", "map", &["emit"], see),
-        ],
+        &[emitting(&emit), stage("see", "map", &["emit"], see)],
     );
     let _worker = bench.work(&["--slots", "2"]);
     bench.start_run(&["1", "2", "3"]);
@@ -41,10 +42,7 @@ fn items_that_are_edited_in_place_keep_their_order_and_have_their_last_content()
     let read = r#"cat "$WORK_INPUT_DIR"/* > "$result""#;
     let bench = Bench::new(
         Dev::start(),
-        &[
-            stage("emit", "map", &[], emit),
-            stage("read", "map", &["emit"], read),
-        ],
+        &[emitting(emit), stage("read", "map", &["emit"], read)],
     );
     let _worker = bench.work(&[]);
     bench.start_run(&["1"]);
@@ -62,7 +60,7 @@ fn an_item_that_is_closed_after_a_signal_to_all_processes_is_not_emitted() {
     let bench = Bench::new(
         Dev::start(),
         &[
-            stage("emit", "map", &[], emit),
+            emitting(emit),
             stage("copy", "map", &["emit"], r#"echo $n > "$result""#),
         ],
     );
@@ -74,11 +72,7 @@ fn an_item_that_is_closed_after_a_signal_to_all_processes_is_not_emitted() {
 #[test]
 fn a_command_that_overwrites_its_emit_file_fails() {
     let emit = r#"echo 1 > "$WORK_EMIT_FILE"; until [ -e "$DIR/1" ]; do sleep 0.05; done; echo 234 > "$WORK_EMIT_FILE""#;
-    let emit = with(
-        stage("emit", "map", &[], emit),
-        "job",
-        json!({"max_attempts": 1}),
-    );
+    let emit = with(emitting(emit), "job", json!({"max_attempts": 1}));
     let see = stage("see", "map", &["emit"], r#"touch "$DIR/$n""#);
     let bench = Bench::new(Dev::start(), &[emit, see]);
     let _worker = bench.work(&[]);
@@ -94,7 +88,7 @@ fn more_input_and_emitted_items_than_a_queue_holds_wait_for_room() {
     let bench = Bench::new(
         Dev::start(),
         &[
-            stage("emit", "map", &[], r#"seq $n >> "$WORK_EMIT_FILE""#),
+            emitting(r#"seq $n >> "$WORK_EMIT_FILE""#),
             stage("copy", "map", &["emit"], r#"echo $n > "$result""#),
         ],
     );

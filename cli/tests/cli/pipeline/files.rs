@@ -1,7 +1,8 @@
 //! Tests jobs and items with more files than the replicated state lists.
 
-use super::{Bench, stage};
+use super::{Bench, stage, with};
 use crate::support::{Dev, TIMEOUT, poll, until};
+use serde_json::json;
 
 /// Writes `$n` files, each of which contains its number.
 const WRITE: &str = "for i in $(seq $n); do echo $i > page-$i; done";
@@ -71,8 +72,12 @@ fn many_files_reach_each_kind_of_stage_and_the_results() {
     let bench = Bench::new(
         Dev::start(),
         &[
-            stage("emit", "map", &[], &emit),
-            stage("keep", "filter", &["emit"], "true"),
+            with(stage("emit", "map", &[], &emit), "emits", json!(true)),
+            with(
+                stage("keep", "filter", &["emit"], "true"),
+                "drop_exit_code",
+                json!(1),
+            ),
             stage("copy", "map", &["keep"], copy),
             stage("reduce", "reduce", &["copy"], copy),
             stage("join", "join", &["reduce"], &format!("{copy}; {SUM}")),

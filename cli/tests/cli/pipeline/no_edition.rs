@@ -1,7 +1,7 @@
 //! Tests the stored pipelines that have no edition, and the unfinished runs that earlier versions have started from such a file.
 
 use super::local::{Project, hint};
-use super::{Bench, stage};
+use super::{Bench, stage, with};
 use crate::support::{Dev, expect_exit, quorate, text, until};
 use quorate_harness::clean_command;
 use quorate_work_queue::Queue;
@@ -42,13 +42,12 @@ fn a_worker_with_the_file_serves_the_stored_pipeline_which_has_no_cache() {
     write(&bench, "in/b", "b");
     let _worker = bench.work(&[]);
     for calls in [2, 4] {
-        let (_, log) = bench.ends(0, &["pipeline", "run", "p", "in/*", "--to", "out"]);
-        assert!(log.contains("flattened"), "{log}");
+        bench.ends(0, &["pipeline", "run", "p", "in/*", "--to", "out"]);
         assert_eq!(bench.read("ran").len(), calls);
     }
     bench.ends(0, &["pipeline", "results", "p", "--to", "copy"]);
     for dir in ["out", "copy"] {
-        let payload: Value = bench.read(&format!("{dir}/000001-same")).parse().unwrap();
+        let payload: Value = bench.read(&format!("{dir}/d/000001-same")).parse().unwrap();
         let input = bench.dev.path("in/b").canonicalize().unwrap();
         assert_eq!(payload["path"], input.to_str().unwrap());
     }
@@ -57,6 +56,20 @@ fn a_worker_with_the_file_serves_the_stored_pipeline_which_has_no_cache() {
     // The same worker serves the pipeline once the file has replaced it.
     bench.ends(0, &["pipeline", "run", "p.yaml", "in/a", "--to", "new"]);
     assert!(bench.dev.path("new/d/same").exists());
+}
+
+#[test]
+fn a_stage_that_emits_fails_instead_of_losing_its_other_outputs() {
+    let declared = stage("s", "map", &[], r#"touch "$out/lost""#);
+    for stage in [
+        with(declared, "emits", json!(true)),
+        stage("s", "map", &[], r#"touch "$out/items/a" "$out/lost""#),
+    ] {
+        let bench = stored(&[stage]);
+        let _worker = bench.work(&[]);
+        let (_, log) = bench.ends(1, &["pipeline", "run", "p", "1", "--to", "out"]);
+        assert!(log.contains("lost would be lost"), "{log}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests runs that meet crashes, dead jobs, and invalid or changed definitions.
 
-use super::{Bench, stage};
+use super::{Bench, stage, with};
 use crate::support::{Dev, until};
 use serde_json::json;
 
@@ -19,7 +19,12 @@ fn no_item_is_lost_or_duplicated_if_processes_are_killed_at_every_boundary() {
     let hang = r#"if mkdir "$DIR/$WORK_STAGE" 2> /dev/null; then sleep 600; fi"#;
     let specs = stages.iter().enumerate().map(|(at, (name, kind, script))| {
         let from = Vec::from_iter(at.checked_sub(1).map(|before| stages[before].0));
-        stage(name, kind, &from, &format!("{script}\n{hang}"))
+        let spec = stage(name, kind, &from, &format!("{script}\n{hang}"));
+        match *name {
+            "emit" => with(spec, "emits", json!(true)),
+            "filter" => with(spec, "drop_exit_code", json!(1)),
+            _ => spec,
+        }
     });
     let data = tempfile::tempdir().unwrap();
     let dev = Dev::start_with(&["--data-dir", data.path().to_str().unwrap()]);
@@ -78,13 +83,10 @@ fn the_same_command_continues_a_run_and_a_dead_job_holds_it_until_a_retry() {
         .dev
         .ends(0, &["queue", "set", "p--read", "--max-jobs", "100"]);
     let _worker = bench.work(&[]);
-    let mut second = bench.start("second.log", &run);
-    until("all jobs are dead", || {
-        bench.dev.json(&["pipeline", "get", "p"])["stages"][0]["counts"]["dead"] == 10
-    });
-    until("the remedy is shown", || {
-        second.log_tail().contains("quorate pipeline retry p")
-    });
+    let (_, said) = bench.ends(1, &run);
+    assert!(said.contains("quorate pipeline retry p"), "{said}");
+    let held = bench.dev.json(&["pipeline", "get", "p"]);
+    assert_eq!(held["stages"][0]["counts"]["dead"], 10);
     assert!(
         bench
             .ends(1, &["pipeline", "results", "p"])
@@ -93,17 +95,15 @@ fn the_same_command_continues_a_run_and_a_dead_job_holds_it_until_a_retry() {
     );
     std::fs::write(bench.dev.path("fixed"), "").unwrap();
     bench.ends(0, &["pipeline", "retry", "p"]);
-    until("the command ends", || second.check().is_err());
     let expected: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
     assert_eq!(bench.results(), expected);
-    // A second run has checked the results of the continued one against the cache.
-    assert_eq!(bench.runs(), 2);
+    assert_eq!(bench.runs(), 1);
 
     std::fs::write(bench.dev.path("f0"), "changed").unwrap();
     bench.ends(0, &run);
     assert_eq!(
         (bench.runs(), bench.results().pop().unwrap()),
-        (3, "\"changed\"".to_owned())
+        (2, "\"changed\"".to_owned())
     );
 }
 

@@ -128,7 +128,7 @@ impl Film {
     pub async fn fetch(&self, blobs: &Blobs, dir: &Path) -> anyhow::Result<Summary> {
         let results = self.run.results().err_into::<anyhow::Error>();
         let fetched = results.try_for_each_concurrent(TRANSFERS_MAX, |result| async move {
-            for blob in &result.item.inputs {
+            for blob in &blobs.expand(&result.item.inputs).await? {
                 let name = Path::new(&*blob.uri).file_name().unwrap_or_default();
                 blobs.fetch(blob, &dir.join(name)).await?;
             }

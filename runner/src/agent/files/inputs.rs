@@ -1,20 +1,23 @@
 //! Fetches blobs into the directory of an attempt, and chooses their file names.
 
+use super::local::scratch_file;
 use super::{FileTime, InputTimes, io_failure};
-use crate::agent::workdir::INPUT;
+use crate::agent::workdir::{INPUT, item_name, large_payload};
+use crate::value::JsonFile;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{
-    Dir, TRANSFERS_MAX, file_name, is_value_or_command_result, tree_path,
+    Dir, MemberName, TRANSFERS_MAX, blocking, expand, file_name, tree_path,
 };
 use quorate_work_queue::machine::{Blob, Failure, Lease};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 
 /// Maximum length of a file name on Linux.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Fetches the inputs into the directory of an attempt. If there is exactly one, apart from a large result, returns its path there.
+/// Fetches the inputs and a large payload into the directory of an attempt. If there is exactly one input, returns its path there.
 pub(crate) async fn fetch_inputs(
     blobs: Option<&Blobs>,
     lease: &Lease,
@@ -25,15 +28,45 @@ pub(crate) async fn fetch_inputs(
         return Ok(None);
     }
     let blobs = blobs.ok_or(BlobError::NoStore)?;
-    let files = blobs.expand(&lease.inputs).await?;
+    if let Some(payload) = large_payload(lease) {
+        fetch(blobs, payload, dir, item_name(lease)).await?;
+    }
+    let files = input_files(Some(blobs), lease).await?;
     let time = times.for_item(&lease.labels)?;
-    let paths = fetch_all(blobs, &files, None, time, dir).await?;
-    let mut plain = files
+    let mut paths = fetch_all(blobs, &files, None, time, dir).await?;
+    // The files of a directory that is one input of a run.
+    if files
         .iter()
-        .zip(paths)
-        .filter(|it| !is_value_or_command_result(it.0));
-    let first = plain.next().map(|it| it.1);
-    Ok(first.filter(|_| plain.next().is_none()))
+        .any(|file| MemberName::parse(&file.uri).is_some())
+    {
+        return Ok(Some(INPUT.to_owned()));
+    }
+    Ok(paths.pop().filter(|_| paths.is_empty()))
+}
+
+/// Returns the files that a job finds in its input directory.
+pub(super) async fn input_files(
+    blobs: Option<&Blobs>,
+    lease: &Lease,
+) -> Result<Vec<Blob>, BlobError> {
+    let payload = large_payload(lease);
+    let files = lease.inputs.iter().filter(|file| Some(*file) != payload);
+    expand(blobs, files.cloned().collect()).await
+}
+
+/// Fetches a large value into a file that has no name in the directory of an attempt.
+pub(crate) async fn fetch_json(blobs: &Blobs, blob: &Blob, dir: &Dir) -> Result<JsonFile, Failure> {
+    let file = scratch_file(dir).map_err(io_failure(&blob.uri))?;
+    let copy = file.try_clone().map_err(io_failure(&blob.uri))?;
+    blobs.copy(blob, copy).await?;
+    let checked = blocking(move || JsonFile::check(file)).await;
+    checked.map_err(|error| match error.kind() {
+        ErrorKind::InvalidData => Failure::dead(format!(
+            "the result in {} is not JSON: {error}; correct its command, and repeat its job",
+            blob.uri
+        )),
+        _ => io_failure(&blob.uri)(error),
+    })
 }
 
 /// Fetches files into the input directory under their [`output_paths`], and returns their paths in the directory of the attempt.
@@ -81,7 +114,7 @@ pub fn output_names(outputs: &[Blob], index: Option<u32>) -> Vec<String> {
     names.map(|name| indexed(index, name)).collect()
 }
 
-/// Like [`output_names`], but a file that edition 2 has stored from a subdirectory gets its relative path. The prefixes apply to the
+/// Like [`output_names`], but a file from a subdirectory of an output gets its relative path. The prefixes apply to the
 /// first component. No path is absolute or contains `..`.
 pub fn output_paths(files: &[Blob], index: Option<u32>) -> Vec<String> {
     let (mut taken, mut seen) = (BTreeSet::new(), BTreeSet::new());

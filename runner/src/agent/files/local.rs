@@ -30,12 +30,6 @@ pub(crate) async fn list(dir: &Dir, folder: &str, max: usize) -> Result<Vec<Loca
 }
 
 fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, Failure> {
-    let unsupported = |path: &str| {
-        Failure::dead(format!(
-            "the output {path:?} is neither a file nor a directory, or its name is too long or not UTF-8; write plain \
-             files"
-        ))
-    };
     let mut files = Vec::new();
     let mut dirs = vec![String::new()];
     let mut directories = 0;
@@ -47,8 +41,13 @@ fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, 
         for entry in entries.map_err(io_failure(&here))? {
             let name = String::from_utf8_lossy(&entry.name);
             let path = format!("{prefix}{name}");
-            if name.as_bytes() != entry.name || path.len() > PATH_BYTES_MAX {
-                return Err(unsupported(&path));
+            if name.as_bytes() != entry.name {
+                return Err(not_utf8(&path));
+            }
+            if path.len() > PATH_BYTES_MAX {
+                return Err(Failure::dead(format!(
+                    "the path of the output {path:?} has more than {PATH_BYTES_MAX} bytes; choose a shorter one"
+                )));
             }
             // Links are not followed, so that a command cannot publish files that it did not write.
             if entry.is(FileType::Directory) {
@@ -64,7 +63,7 @@ fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, 
                     modified: quorate_work_queue::internal::modified(&entry.stat),
                 });
             } else {
-                return Err(unsupported(&path));
+                return Err(special_file(&path));
             }
             if files.len() > max {
                 return Err(too_many(folder, max, "files"));
@@ -73,6 +72,21 @@ fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, 
     }
     files.sort();
     Ok(files)
+}
+
+/// Returns the failure for a name that no reference to a blob can have.
+pub(crate) fn not_utf8(path: &str) -> Failure {
+    Failure::dead(format!(
+        "the name of the output {path:?} is not UTF-8; choose another name, or pack the file into an archive"
+    ))
+}
+
+/// Returns the failure for an output that is a link, a pipe, a socket or a device.
+pub(crate) fn special_file(path: &str) -> Failure {
+    Failure::dead(format!(
+        "the output {path:?} is neither a file nor a directory; copy the target of a link, as `cp -L` does, or pack the link into \
+         an archive"
+    ))
 }
 
 pub(super) fn too_many(folder: &str, max: usize, items: &str) -> Failure {
@@ -93,6 +107,14 @@ pub(crate) async fn open(dir: &Dir, folder: &str, name: &str) -> Result<(File, u
         Ok((file, size))
     });
     opened.await.map_err(io_failure(name))
+}
+
+/// Creates a file without a name on the disk of an attempt. It is open for reading and writing.
+pub(super) fn scratch_file(dir: &Dir) -> io::Result<File> {
+    let name = format!(".scratch-{:016x}", rand::random::<u64>());
+    let file = dir.create_file(&name)?;
+    dir.remove_with_parents(&name)?;
+    Ok(file)
 }
 
 /// Reads the first `size` bytes of a file.
@@ -121,7 +143,12 @@ mod tests {
             parent.path().join(OUTPUT),
         );
         let long = vec!["x".repeat(200); 5].join("/");
-        for unsupported in [&b"\xff"[..], long.as_bytes(), b"pipe", b"link"] {
+        for (unsupported, reason) in [
+            (&b"\xff"[..], "not UTF-8"),
+            (long.as_bytes(), "a shorter one"),
+            (b"pipe", "neither a file"),
+            (b"link", "neither a file"),
+        ] {
             let path = out.join(OsStr::from_bytes(unsupported));
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             match unsupported {
@@ -130,10 +157,7 @@ mod tests {
                 _ => std::fs::write(&path, "").unwrap(),
             }
             let error = list(&dir, OUTPUT, 9).await.unwrap_err();
-            assert!(
-                error.error.contains("neither a file") && !error.retry,
-                "{error:?}"
-            );
+            assert!(error.error.contains(reason) && !error.retry, "{error:?}");
             std::fs::remove_dir_all(&out).unwrap();
         }
         std::fs::create_dir(&out).unwrap();

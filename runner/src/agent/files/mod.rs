@@ -3,16 +3,19 @@
 mod inputs;
 mod layout;
 mod local;
+pub(super) mod lost;
+mod outdated;
 mod outputs;
 mod times;
 
-pub(super) use inputs::{fetch, fetch_all, fetch_inputs};
+pub(super) use crate::value::minified;
+pub(super) use inputs::{fetch, fetch_all, fetch_inputs, fetch_json};
 pub use inputs::{output_names, output_paths};
 pub(super) use layout::Layout;
-pub use layout::is_flattened;
-pub(super) use local::{LocalFile, list, open, read};
+pub(super) use local::{LocalFile, list, not_utf8, open, read, special_file};
+pub(super) use outdated::is_outdated;
 pub(super) use outputs::{
-    CAPTURED_BYTES_MAX, add_result, add_stdout, is_json, minified, prefix, store_folder,
+    CAPTURED_BYTES_MAX, add_result, add_stdout, is_json, prefix, store_folder,
 };
 pub(super) use times::{FileTime, InputTimes};
 

@@ -1,11 +1,11 @@
 //! Turns the output files and the standard output of a command into the blobs and the result of its job.
 
-use super::local::{LocalFile, list, open, read, too_many};
+use super::local::{LocalFile, list, open, scratch_file, too_many};
 use super::{Layout, io_failure, name_blob_setting};
+use crate::value::{JsonFile, minified};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesOrdered;
-use quorate_core::encoding::BYTE_ORDER_MARK;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::{BlobError, Blobs};
@@ -17,7 +17,7 @@ use std::io::{self, Read as _, Seek as _};
 /// Maximum size of a result in the standard output of a command or the response of an endpoint. Each slot keeps one in memory.
 pub(crate) const CAPTURED_BYTES_MAX: usize = 16 << 20;
 /// The output file that becomes the result instead of a blob.
-const RESULT: &str = "result.json";
+pub(super) const RESULT: &str = "result.json";
 
 /// Returns the prefix for the blobs of an attempt. Each attempt has its own, so that a worker with an expired lease
 /// never overwrites the files of a later attempt.
@@ -25,16 +25,15 @@ pub(crate) fn prefix(folder: &str, lease: &Lease) -> String {
     format!("{folder}/jobs/{}/{}", lease.job, lease.id.token())
 }
 
-/// Stores the files in a folder of an attempt in the order of their names. The result is the content of `result.json`, if that
-/// has at most `result_max` bytes.
+/// Stores the files in a folder of an attempt in the order of their names. The result is the content of `result.json`. Above
+/// `result_max` bytes, it is empty, and its readers find it among the outputs.
 pub(crate) async fn store_folder(
     blobs: Option<&Blobs>,
     dir: &Dir,
-    folder: &str,
-    prefix: &str,
     layout: Layout<'_>,
     result_max: usize,
 ) -> Result<Completion, Failure> {
+    let folder = &layout.folder();
     let files = list(dir, folder, limits::FILES_MAX + 1).await?;
     if files.iter().filter(|file| file.name != RESULT).count() > limits::FILES_MAX {
         return Err(too_many(folder, limits::FILES_MAX, "files"));
@@ -44,7 +43,7 @@ pub(crate) async fn store_folder(
     let (mut outcome, mut storing) = (Completion::default(), FuturesOrdered::new());
     loop {
         for file in files.by_ref().take(TRANSFERS_MAX - storing.len()) {
-            let blob_name = layout.blob_name(prefix, &file.name);
+            let blob_name = layout.blob_name(&file.name);
             storing.push_back(store_output(
                 blobs, dir, folder, blob_name, result_max, file,
             ));
@@ -58,6 +57,7 @@ pub(crate) async fn store_folder(
     if let Some(blobs) = blobs
         && outcome.outputs.len() > limits::INPUTS_MAX
     {
+        let prefix = layout.prefix();
         let own = prefix.split("/jobs/").next().unwrap_or_default();
         let list = FileList::new(own, outcome.outputs, 0).map_err(store_failure)?;
         outcome.outputs = Box::pin(list.store(blobs)).await?;
@@ -78,35 +78,55 @@ async fn store_output(
     result_max: usize,
     LocalFile { name, .. }: LocalFile,
 ) -> Result<Output, Failure> {
-    let (mut file, size) = open(dir, folder, &name).await?;
+    let (mut file, _) = open(dir, folder, &name).await?;
     if name == RESULT {
-        file = skip_byte_order_mark(file)
-            .await
-            .map_err(io_failure(&name))?;
-    }
-    if name == RESULT && size <= result_max as u64 {
-        let result = read(file, size).await.map_err(io_failure(&name))?;
-        serde_json::from_slice::<serde::de::IgnoredAny>(&result)
-            .map_err(|error| Failure::new(format!("{RESULT} is not JSON: {error}")))?;
-        return Ok(Output::Result(minified(&result)));
+        let dir = dir.clone();
+        let result = blocking(move || read_result(file, &dir, result_max as u64)).await;
+        file = match result.map_err(result_failure)? {
+            ResultJson::Small(json) => return Ok(Output::Result(json.into())),
+            ResultJson::Large(_, size) if blobs.is_none() => {
+                return Err(Failure::new(format!(
+                    "{RESULT} has {size} bytes, but the limit without a blob store is {result_max}; set QUORATE_BLOBS"
+                )));
+            }
+            ResultJson::Large(file, _) => file,
+        };
     }
     let blobs = blobs.ok_or(BlobError::NoStore)?;
     let blob = blobs.store_file(file, &blob_name).await?;
     Ok(Output::File(blob))
 }
 
-/// Moves the position of a file past the byte order mark with which some programs begin it.
-async fn skip_byte_order_mark(mut file: File) -> io::Result<File> {
-    blocking(move || {
-        let mark = BYTE_ORDER_MARK.as_bytes();
-        let mut start = Vec::new();
-        (&file).take(mark.len() as u64).read_to_end(&mut start)?;
-        if start != mark {
-            file.rewind()?;
-        }
-        Ok(file)
-    })
-    .await
+/// A result without the white space between its tokens.
+enum ResultJson {
+    Small(Vec<u8>),
+    /// A copy on the disk of the attempt, and its size.
+    Large(File, u64),
+}
+
+fn read_result(file: File, dir: &Dir, small_max: u64) -> io::Result<ResultJson> {
+    let json = JsonFile::check(file)?;
+    let mut small = Vec::new();
+    if json.size() <= small_max {
+        json.write_to(&mut small)?;
+        return Ok(ResultJson::Small(small));
+    }
+    let mut copy = scratch_file(dir)?;
+    json.write_to(&mut copy)?;
+    let size = copy.stream_position()?;
+    copy.rewind()?;
+    if size > small_max {
+        return Ok(ResultJson::Large(copy, size));
+    }
+    copy.read_to_end(&mut small)?;
+    Ok(ResultJson::Small(small))
+}
+
+fn result_failure(error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::InvalidData => Failure::new(format!("{RESULT} is not JSON: {error}")),
+        _ => io_failure(RESULT)(error),
+    }
 }
 
 /// Makes the standard output of a command the result of its job. Text that is not JSON becomes a JSON string, unless only the
@@ -174,115 +194,72 @@ pub(crate) fn is_json(text: &[u8]) -> bool {
     serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok()
 }
 
-/// Removes the white space between the tokens of a JSON text. The text then fits on one line of a manifest, and REST
-/// can return it byte for byte.
-pub(crate) fn minified(json: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(json.len());
-    let (mut in_string, mut escaped) = (false, false);
-    for byte in json {
-        if in_string {
-            in_string = escaped || *byte != b'"';
-            escaped = !escaped && *byte == b'\\';
-        } else if byte.is_ascii_whitespace() {
-            continue;
-        } else {
-            in_string = *byte == b'"';
-        }
-        out.push(*byte);
-    }
-    Bytes::from(out)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::agent::workdir::OUTPUT;
-    use limits::RESULT_BYTES_MAX;
+    use tempfile::TempDir;
+
+    /// Returns the directory of an attempt with an empty output directory, and a blob store.
+    fn attempt() -> (TempDir, Blobs) {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join(OUTPUT)).unwrap();
+        let blobs = Blobs::open(&format!("file://{}/store", dir.path().display())).unwrap();
+        (dir, blobs)
+    }
+
+    fn write(dir: &TempDir, name: &str, text: &str) {
+        let path = dir.path().join(OUTPUT).join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+
+    async fn store(dir: &TempDir, blobs: Option<&Blobs>) -> Result<Completion, Failure> {
+        let dir = Dir::open(dir.path()).unwrap();
+        let layout = Layout::of_outputs("jobs/j1/7");
+        store_folder(blobs, &dir, layout, limits::RESULT_BYTES_MAX).await
+    }
 
     #[tokio::test]
     async fn outputs_go_under_the_prefix_of_their_attempt_and_result_json_becomes_the_result() {
-        let dir = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(&format!("file://{}/store", dir.path().display())).unwrap();
-        let out = dir.path().join(OUTPUT);
-        std::fs::create_dir_all(out.join("sub")).unwrap();
-        let attempt = Dir::open(dir.path()).unwrap();
-        std::fs::write(out.join("b.bin"), "bb").unwrap();
-        std::fs::write(out.join("sub/a\nb"), "a").unwrap();
-        std::fs::write(out.join(RESULT), "{\"n\": 1}").unwrap();
-        let outcome = store_folder(
-            Some(&blobs),
-            &attempt,
-            OUTPUT,
-            "jobs/j1/7",
-            Layout::Flat(None),
-            RESULT_BYTES_MAX,
-        )
-        .await
-        .unwrap();
+        let (dir, blobs) = attempt();
+        write(&dir, "b.bin", "bb");
+        write(&dir, "sub/a\nb", "a");
+        write(&dir, RESULT, "{\"n\": 1}");
+        let outcome = store(&dir, Some(&blobs)).await.unwrap();
         assert_eq!(&outcome.result[..], b"{\"n\":1}");
-        let names: Vec<_> = outcome.outputs.iter().map(|b| b.uri.to_string()).collect();
-        assert_eq!(names, ["jobs/j1/7/b.bin", "jobs/j1/7/sub/a\nb"]);
-        let none = store_folder(
-            None,
-            &attempt,
-            OUTPUT,
-            "x",
-            Layout::Flat(None),
-            RESULT_BYTES_MAX,
-        )
-        .await
-        .unwrap_err();
+        let names: Vec<&str> = outcome.outputs.iter().map(|file| &*file.uri).collect();
+        assert_eq!(names, ["jobs/j1/7/b.bin", "jobs/j1/7.tree/0/sub/a\nb"]);
+        let none = store(&dir, None).await.unwrap_err();
         assert!(none.error.contains("QUORATE_BLOBS"), "{none:?}");
-        std::fs::write(out.join(RESULT), "{").unwrap();
-        let bad = store_folder(
-            Some(&blobs),
-            &attempt,
-            OUTPUT,
-            "x",
-            Layout::Flat(None),
-            RESULT_BYTES_MAX,
-        )
-        .await
-        .unwrap_err();
-        assert!(bad.error.contains("not JSON") && bad.retry, "{bad:?}");
     }
 
     #[tokio::test]
-    async fn a_result_of_any_size_loses_its_byte_order_mark() {
-        let dir = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(&format!("file://{}/store", dir.path().display())).unwrap();
-        let out = dir.path().join(OUTPUT);
-        std::fs::create_dir(&out).unwrap();
-        let attempt = Dir::open(dir.path()).unwrap();
-        for json in ["1".to_owned(), format!("\"{}\"", "x".repeat(70_000))] {
+    async fn a_result_of_any_size_is_checked_and_loses_its_white_space_and_byte_order_mark() {
+        let (dir, blobs) = attempt();
+        for (digits, spaces) in [(1, 1), (1, 70_000), (70_000, 1)] {
+            let json = format!("\"{}\"", "0".repeat(digits));
             for mark in ["", "\u{feff}"] {
-                std::fs::write(out.join(RESULT), format!("{mark}{json}")).unwrap();
-                let outcome = store_folder(
-                    Some(&blobs),
-                    &attempt,
-                    OUTPUT,
-                    "x",
-                    Layout::Flat(None),
-                    RESULT_BYTES_MAX,
-                )
-                .await
-                .unwrap();
+                write(&dir, RESULT, &format!("{mark}{json}{}", " ".repeat(spaces)));
+                let outcome = store(&dir, Some(&blobs)).await.unwrap();
+                assert_eq!(outcome.outputs.is_empty(), digits == 1);
                 let result = match outcome.outputs.first() {
                     Some(file) => blobs.get(file, u64::MAX).await.unwrap(),
-                    None => outcome.result.clone(),
+                    None => outcome.result,
                 };
-                assert!(
-                    result == json.as_bytes(),
-                    "{mark:?} and {} bytes",
-                    json.len()
-                );
+                assert!(result == json.as_bytes(), "{mark:?} and {digits} digits");
             }
+            write(&dir, RESULT, &format!("[{json}"));
+            let bad = store(&dir, Some(&blobs)).await.unwrap_err();
+            assert!(bad.error.contains("not JSON") && bad.retry, "{bad:?}");
         }
     }
 
-    #[test]
-    fn spaces_go_between_tokens_and_stay_within_strings() {
-        let json = b" { \"a b\" :\n\t[1, \"\\\" \\\\\" , 2] }\n";
-        assert_eq!(&minified(json)[..], b"{\"a b\":[1,\"\\\" \\\\\",2]}");
+    #[tokio::test]
+    async fn a_large_result_without_a_blob_store_fails_with_its_size() {
+        let (dir, _) = attempt();
+        write(&dir, RESULT, &format!("\"{}\"", "0".repeat(70_000)));
+        let failure = store(&dir, None).await.unwrap_err();
+        assert!(failure.error.contains("70002 bytes"), "{failure:?}");
     }
 }
