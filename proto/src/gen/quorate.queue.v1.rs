@@ -228,6 +228,9 @@ pub struct Queue {
     /// The cluster to which the queue has moved, until it is resumed here.
     #[prost(string, optional, tag = "13")]
     pub moved_to: ::core::option::Option<::prost::alloc::string::String>,
+    /// Differs after the queue is created again, or restored from a backup. It is 0 below machine level 5, and in lists.
+    #[prost(fixed64, tag = "14")]
+    pub id: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureQueueRequest {
@@ -1590,7 +1593,7 @@ pub struct Stage {
     /// The queue of its jobs. Defaults to `PIPELINE--STAGE` if the stage has jobs.
     #[prost(string, optional, tag = "4")]
     pub queue: ::core::option::Option<::prost::alloc::string::String>,
-    /// The program and arguments, or the URL, for workers. The cluster only stores them.
+    /// The program and arguments, or the URL, for workers. The cluster only stores them, and a URL without its login.
     #[prost(string, repeated, tag = "5")]
     pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "6")]
@@ -1601,7 +1604,7 @@ pub struct Stage {
     /// A filter keeps the items whose label has one of these values. If there are none, it keeps all that have the label.
     #[prost(string, repeated, tag = "8")]
     pub values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The exit code with which the command of a filter drops its item.
+    /// The exit code with which the command of a filter drops its item. A filter with a command needs it.
     #[prost(uint32, optional, tag = "9")]
     pub drop_exit_code: ::core::option::Option<u32>,
     /// The routes of a splitter. Without any, the names of the next stages are the routes.
@@ -1849,6 +1852,29 @@ pub struct NewRun {
     /// The client's list of the files that the run does not need in the blob store.
     #[prost(message, optional, tag = "10")]
     pub absent_files: ::core::option::Option<Blob>,
+    /// Needs machine level 5.
+    #[prost(message, optional, tag = "11")]
+    pub environment: ::core::option::Option<RunEnvironment>,
+    /// How long the run is stored once it is final, instead of the retention of its pipeline. Needs machine level 5.
+    #[prost(uint64, optional, tag = "12")]
+    pub retention_ms: ::core::option::Option<u64>,
+}
+/// What the host that starts a run decides for all its workers. The cluster only stores it. Up to 256 KiB.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RunEnvironment {
+    #[prost(message, repeated, tag = "1")]
+    pub scripts: ::prost::alloc::vec::Vec<StageScripts>,
+    /// The variables of the locale and the time zone: `LANG`, `LANGUAGE`, `TZ`, and those that begin with `LC_`.
+    #[prost(message, repeated, tag = "2")]
+    pub variables: ::prost::alloc::vec::Vec<Param>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StageScripts {
+    #[prost(string, tag = "1")]
+    pub stage: ::prost::alloc::string::String,
+    /// The path of each script below the directory of the pipeline, with its SHA-256 in lower-case hexadecimal digits.
+    #[prost(message, repeated, tag = "2")]
+    pub hashes: ::prost::alloc::vec::Vec<Param>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartRunRequest {
@@ -1886,7 +1912,7 @@ pub struct EmitRequest {
     pub lease: u64,
     #[prost(fixed64, optional, tag = "2")]
     pub session: ::core::option::Option<u64>,
-    /// The index of the first item. Items at indexes that any attempt has emitted are ignored, and a gap is rejected.
+    /// The index of the first item. Items at indexes that an earlier attempt has emitted must equal those, and a gap is rejected.
     #[prost(uint32, tag = "3")]
     pub first: u32,
     /// They inherit the labels of the job that they do not set.
@@ -1931,6 +1957,9 @@ pub struct StageInfo {
     /// The job must run even if the cache has its result.
     #[prost(bool, tag = "10")]
     pub forced: bool,
+    /// Increases when the run gets another environment, and is 0 if it has had none.
+    #[prost(uint64, tag = "11")]
+    pub environment: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelRunRequest {
@@ -1946,7 +1975,7 @@ pub struct RetryRunRequest {
     #[prost(fixed64, tag = "2")]
     pub run: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ResumeRunRequest {
     #[prost(string, tag = "1")]
     pub pipeline: ::prost::alloc::string::String,
@@ -1958,6 +1987,9 @@ pub struct ResumeRunRequest {
     /// Replaces the key of the run.
     #[prost(string, optional, tag = "4")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
+    /// Replaces the environment of the run. Without it, the run loses only the scripts of changed stages. Needs machine level 5.
+    #[prost(message, optional, tag = "5")]
+    pub environment: ::core::option::Option<RunEnvironment>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRunRequest {
@@ -2014,6 +2046,9 @@ pub struct Run {
     /// The list from `NewRun`, while the run is unfinished.
     #[prost(message, optional, tag = "16")]
     pub absent_files: ::core::option::Option<Blob>,
+    /// A final run has none.
+    #[prost(message, optional, tag = "17")]
+    pub environment: ::core::option::Option<RunEnvironment>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StageStatus {
@@ -2057,6 +2092,15 @@ pub struct StageStatus {
     /// Whether a result was not cached because its worker did not know the digest of its image.
     #[prost(bool, tag = "15")]
     pub unpinned: bool,
+    /// The running workers that return its jobs because they cannot run them, each with its reason.
+    #[prost(message, repeated, tag = "16")]
+    pub declined: ::prost::alloc::vec::Vec<Param>,
+    /// Its jobs wait, and all workers that could lease them are in `declined`.
+    #[prost(bool, tag = "17")]
+    pub is_declined: bool,
+    /// One bit for each part of the recipe in which the jobs differ that were completed since the last resume.
+    #[prost(uint32, tag = "18")]
+    pub mixed_parts: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRunsRequest {
