@@ -1,29 +1,22 @@
-//! The label with the modification time of an input file. The client writes it, and the worker of a stage with `keep_times` reads it.
+//! The label with the modification time of an input file. The client writes it, and the worker gives the file that time.
 
-use crate::error::{Error, Result};
-use quorate_work_queue::limits;
 use quorate_work_queue::pipelines::Item;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Adds the label to the item of a file.
-pub(crate) fn add(item: &mut Item, modified: SystemTime) -> Result<()> {
+/// Adds the label to those of an item or a job. It does not count toward their limit.
+pub(crate) fn add(labels: &mut Vec<(Arc<str>, Arc<str>)>, value: String) -> Result<(), String> {
     let key = Item::INPUT_TIME;
-    if item.label(key).is_some() {
-        return Err(Error::usage(format!(
-            "--label {key}: keep_times sets this label itself; use another name"
-        )));
+    if labels.iter().any(|(name, _)| **name == *key) {
+        return Err(format!(
+            "--label {key}: each input file gets this label anyway; use another name"
+        ));
     }
-    if item.labels.len() >= limits::LABELS_MAX {
-        return Err(Error::usage(format!(
-            "--label: an item has at most {} labels, of which three describe its file; pass fewer",
-            limits::LABELS_MAX
-        )));
-    }
-    item.labels.push((key.into(), to_text(modified).into()));
+    labels.push((key.into(), value.into()));
     Ok(())
 }
 
-fn to_text(time: SystemTime) -> String {
+pub(crate) fn to_text(time: SystemTime) -> String {
     let (sign, distance) = match time.duration_since(UNIX_EPOCH) {
         Ok(after) => ("", after),
         Err(before) => ("-", before.duration()),
@@ -35,8 +28,9 @@ fn to_text(time: SystemTime) -> String {
     )
 }
 
-/// Returns the time in the value of the label, if that is valid.
+/// Returns the time in the value of the label, if that is valid. For a directory, a space and a hash can follow it.
 pub(crate) fn parse(text: &str) -> Option<SystemTime> {
+    let text = text.split(' ').next()?;
     let number = text.strip_prefix('-').unwrap_or(text);
     let (seconds, fraction) = number.split_once('.').unwrap_or((number, ""));
     if fraction.len() > 9 {

@@ -44,7 +44,7 @@ const WORK_QUEUE: &[&[&str]] = &[
 /// The modules of `runner/src`, in the same form.
 const RUNNER: &[&[&str]] = &[
     &["error", "event"],
-    &["hashes", "input_time"],
+    &["hashes", "input_time", "order", "value"],
     &["agent", "inputs"],
     &["local"],
     &["runner"],
@@ -72,10 +72,10 @@ const CLI: &[&[&str]] = &[
     &["tunnel"],
     &["connect", "local"],
     // The views show the inputs and the graph of a pipeline, whose commands print views.
-    &["view", "progress", "pipeline"],
+    &["view", "progress", "pipeline", "stuck", "values"],
     &["contexts"],
     &["doctor"],
-    &["args", "cmd", "help", "reference"],
+    &["args", "options", "cmd", "help", "reference"],
     &["main"],
 ];
 

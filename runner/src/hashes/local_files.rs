@@ -4,7 +4,7 @@ use super::HashCache;
 use super::stamp::{Stamp, sha256};
 use quorate_core::lock;
 use quorate_work_queue::files::{Blob, BlobError};
-use quorate_work_queue::internal::{Checksum, OWN, StandIns, file_name};
+use quorate_work_queue::internal::{Checksum, MemberName, OWN, StandIns, file_name};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,11 +21,11 @@ pub(crate) fn unstored_name(folder: &str, input: &Blob) -> Arc<str> {
     format!("{folder}/submitted/{}/{UNSTORED}/{name}", input.sha256).into()
 }
 
-/// Whether a file has an [`unstored_name`].
+/// Whether a file is an input that may have no copy. It has an [`unstored_name`], or belongs to a directory.
 pub(crate) fn is_unstored(file: &Blob) -> bool {
     let own = file.uri.strip_prefix(OWN).unwrap_or_default();
     let parts: Vec<&str> = own.split('/').collect();
-    matches!(parts[..], [_, "submitted", _, UNSTORED, _])
+    matches!(parts[..], [_, "submitted", _, UNSTORED, _]) || MemberName::parse(&file.uri).is_some()
 }
 
 /// A file that had this hash when it had this stamp.

@@ -6,6 +6,7 @@
 mod cache;
 mod cache_file;
 mod local_files;
+pub(crate) mod records;
 pub(crate) mod stamp;
 
 pub(crate) use cache::{HashCache, changed};

@@ -3,10 +3,10 @@
 use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::hashes::{HashCache, changed, key, short_hash};
-use crate::input_time;
 use crate::inputs::Item as Input;
 use crate::inputs::paths::{Here, common_dir, item_of};
-use crate::inputs::{Inputs, Items};
+use crate::inputs::source::File;
+use crate::inputs::{Inputs, Items, directory};
 use quorate_work_queue::pipelines::{Item, PipelineSpec};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashMap};
@@ -16,12 +16,16 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Content {
     /// They have no files before [`Content::hash`].
     pub(crate) items: Vec<Item>,
-    /// The absolute path of each file, and its size when it was selected, by the index of its item.
-    pub(crate) files: BTreeMap<usize, (PathBuf, u64)>,
+    /// Each file or directory as it was selected, by the index of its item.
+    pub(crate) files: BTreeMap<usize, File>,
     /// The absolute directory to which the paths of results are relative.
     pub(crate) root: Option<PathBuf>,
-    /// The absolute paths of the files that `--exclude` leaves out.
+    /// The absolute paths of the files and directories that `--exclude` leaves out.
     pub(crate) excluded: Vec<PathBuf>,
+    /// A hash of the templates of the payloads and the labels.
+    pub(crate) templates: String,
+    /// Whether the times of the files can change a result.
+    keeps_times: bool,
 }
 
 impl Content {
@@ -37,6 +41,8 @@ impl Content {
         let Inputs {
             all: mut inputs,
             excluded,
+            other_roots,
+            ..
         } = inputs;
         let here = Here::new()?;
         for file in inputs
@@ -52,29 +58,24 @@ impl Content {
         }
         let mut inside = Vec::new();
         let mut is_relative = true;
-        for (input, root) in &inputs {
-            if let Some(file) = &input.file {
-                // The file itself counts too, because `..` after a wildcard can leave the root.
-                inside.extend([here.resolve(root).join("*"), file.path.clone()]);
-                is_relative &= here.spell(&file.path, root.is_relative()).is_relative();
-            }
+        let files = inputs
+            .iter()
+            .filter_map(|(input, root)| Some((input.file.as_ref()?.path.clone(), root)));
+        let others = other_roots.iter().map(|root| (here.resolve(root).join("*"), root));
+        for (path, root) in files.chain(others) {
+            is_relative &= here.spell(&path, root.is_relative()).is_relative();
+            // The file itself counts too, because `..` after a wildcard can leave the root.
+            inside.extend([here.resolve(root).join("*"), path]);
         }
         let root = common_dir(&inside);
         let shown_root = here.spell(&root, is_relative);
-        let left_out = inputs.extract_if(.., |(input, _)| excluded.contains(&input.index));
-        let left_out = left_out
-            .filter_map(|(input, _)| Some(input.file?.path))
-            .collect();
-        if inputs.is_empty() && !excluded.is_empty() {
-            return Err(Error::usage(
-                "--exclude leaves out all inputs; use a narrower pattern, or name more inputs",
-            ));
-        }
         let mut content = Self {
             items: Vec::new(),
             files: BTreeMap::new(),
             root: (!inside.is_empty()).then_some(root),
-            excluded: left_out,
+            excluded: excluded.iter().map(|path| here.resolve(path)).collect(),
+            templates: items.hash.clone(),
+            keeps_times: spec.keeps_times(),
         };
         for (index, (mut input, root)) in (0_u32..).zip(inputs) {
             input.index = index;
@@ -82,43 +83,35 @@ impl Content {
                 content.items.push(items.make(&input)?);
                 continue;
             };
-            let shown = here.spell(&file.path, root.is_relative());
-            content
-                .files
-                .insert(index as usize, (file.path.clone(), file.size));
+            let mut shown = here.spell(&file.path, root.is_relative());
+            // `.` and `..` are no names.
+            if shown.file_name().is_none() {
+                shown.extend(["..".as_ref(), file.path.file_name().unwrap_or_default()]);
+            }
+            content.files.insert(index as usize, file.clone());
             let input = Input::of_file(index, file);
             content
                 .items
                 .push(item_of(items, spec, input, (&shown, &shown_root))?);
         }
-        if spec.keeps_times() {
-            content.add_times()?;
-        }
         Ok(content)
     }
 
-    /// Labels each item with the modification time of its file.
-    fn add_times(&mut self) -> Result<()> {
-        for (index, (path, _)) in &self.files {
-            let modified = path.metadata().and_then(|metadata| metadata.modified());
-            let modified = modified.map_err(|_| changed(path))?;
-            input_time::add(&mut self.items[*index], modified)?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn paths(&self) -> Vec<PathBuf> {
-        self.files.values().map(|(path, _)| path.clone()).collect()
-    }
-
-    /// Gives each item its file, which has its name in place of a URI.
+    /// Gives each item its files. A single file has its name in place of a URI.
     pub(crate) async fn hash(&mut self, hashes: &HashCache, events: &Events) -> Result<()> {
-        let blobs = hashes.hash(&self.paths(), events).await?;
-        for ((index, (path, size)), blob) in self.files.iter().zip(blobs) {
-            if blob.size != *size {
-                return Err(changed(path));
-            }
-            self.items[*index].inputs = vec![blob];
+        let contents = self.files.values().flat_map(File::contents);
+        let (paths, sizes): (Vec<PathBuf>, Vec<u64>) = contents.unzip();
+        let blobs = hashes.hash(&paths, events).await?;
+        let mut pairs = blobs.iter().zip(sizes);
+        if let Some(index) = pairs.position(|(blob, size)| blob.size != size) {
+            return Err(changed(&paths[index]));
+        }
+        let mut blobs = blobs.into_iter();
+        for (index, file) in &self.files {
+            self.items[*index].inputs = match &file.members {
+                Some(members) => directory::references(members, &mut blobs),
+                None => blobs.next().into_iter().collect(),
+            };
         }
         Ok(())
     }
@@ -126,12 +119,18 @@ impl Content {
     /// Returns a hash of the hashed items and of the parameters of a run.
     pub(crate) fn fingerprint(&self, params: &BTreeMap<String, String>) -> u64 {
         let mut hash = Sha256::new();
-        for item in &self.items {
+        for (index, item) in self.items.iter().enumerate() {
             let kind = if item.payload_is_json { "json" } else { "text" };
             let file = item.inputs.first().map_or("", |file| &*file.sha256);
             let mut parts = vec![&item.payload[..], file.as_bytes()];
             for (name, value) in &item.labels {
-                parts.extend([name.as_bytes(), value.as_bytes()]);
+                if self.keeps_times || **name != *Item::INPUT_TIME {
+                    parts.extend([name.as_bytes(), value.as_bytes()]);
+                }
+            }
+            let members = self.files.get(&index).and_then(|file| file.members.as_deref());
+            for (member, file) in members.unwrap_or_default().iter().zip(&item.inputs) {
+                parts.extend([member.path.as_bytes(), file.sha256.as_bytes()]);
             }
             hash.update(key(kind, &parts));
         }
@@ -142,7 +141,7 @@ impl Content {
     }
 }
 
-/// Removes the files below a directory, and the links to them. Fails if that leaves no file.
+/// Removes a directory, the files below it, and the links to them. Fails if that leaves no file.
 fn exclude(inputs: &mut Vec<(Input, PathBuf)>, dir: &Path, remedy: &str) -> Result<()> {
     let Ok(real) = dir.canonicalize() else {
         return Ok(());
@@ -160,7 +159,8 @@ fn exclude(inputs: &mut Vec<(Input, PathBuf)>, dir: &Path, remedy: &str) -> Resu
         let parent = path.parent().unwrap_or(path);
         let known = parents.entry(parent.to_owned());
         let is_inside = *known.or_insert_with(|| parent.starts_with(dir) || leads_inside(parent));
-        !(is_inside || (path.is_symlink() && leads_inside(path)))
+        let is_file = path.symlink_metadata().is_ok_and(|found| found.is_file());
+        !(is_inside || (!is_file && leads_inside(path)))
     });
     if inputs.len() < before && inputs.iter().all(|(input, _)| input.file.is_none()) {
         return Err(Error::usage(format!(

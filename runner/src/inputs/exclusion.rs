@@ -3,37 +3,108 @@
 //! A pattern without a slash matches a name at any depth. One with a slash is a path, in which only `**` matches several names. Both
 //! apply from the current directory, which makes the paths in messages work, and from the root of the inputs.
 
-use super::Item as Input;
 use super::paths::{Here, common_dir};
 use super::pattern::{Pattern, expand_braces};
 use crate::error::{Error, Result};
 use crate::event::Events;
-use std::collections::HashSet;
 use std::path::{Component, Path, PathBuf};
 
-/// Returns the paths of the input files that match one of the patterns. Each input comes with the root of its argument.
-pub(super) fn excluded_files(
-    patterns: &[String],
-    inputs: &[(Input, PathBuf)],
-    events: &Events,
-) -> Result<HashSet<PathBuf>> {
-    let mut excluded = HashSet::new();
-    if patterns.is_empty() {
-        return Ok(excluded);
+/// All patterns, and what they have matched so far.
+pub(super) struct Exclusion {
+    here: Here,
+    root: PathBuf,
+    patterns: Vec<Excluded>,
+}
+
+/// One pattern.
+struct Excluded {
+    text: String,
+    literal: Rule,
+    wildcards: Vec<Rule>,
+    /// Whether a path has the text as its name, and whether another one has matched only the wildcards.
+    is_name: bool,
+    has_wildcard_match: bool,
+}
+
+impl Exclusion {
+    /// The root of the inputs is the deepest directory that contains the paths `inside`.
+    pub(super) fn new(patterns: &[String], inside: impl Iterator<Item = PathBuf>) -> Result<Self> {
+        let here = Here::new()?;
+        let parse = |text: &String| {
+            Excluded::parse(text)
+                .map_err(|error| Error::usage(format!("--exclude {text:?}: {error}")))
+        };
+        Ok(Self {
+            patterns: patterns.iter().map(parse).collect::<Result<_>>()?,
+            root: common_dir(inside.map(|path| here.resolve(&path))),
+            here,
+        })
     }
-    let files = inputs
-        .iter()
-        .filter_map(|(input, root)| Some((input.file.as_ref()?.path.as_path(), root.as_path())));
-    let files: Vec<(&Path, &Path)> = files.collect();
-    let files = candidates(&files, &Here::new()?);
-    for pattern in patterns {
-        let found = matching_paths(pattern, &files)?;
-        if found.is_empty() {
-            events.warn(format_args!("--exclude {pattern:?} matches no input"));
+
+    /// Whether a pattern matches a path, or one of its directories.
+    pub(super) fn matches(&mut self, path: &Path, is_dir: bool) -> bool {
+        if self.patterns.is_empty() {
+            return false;
         }
-        excluded.extend(found.into_iter().map(Path::to_owned));
+        let resolved = self.here.resolve(path);
+        let candidate = Candidate {
+            absolute: names(&resolved),
+            from_here: names(&self.here.spell(&resolved, true)),
+            from_root: resolved.strip_prefix(&self.root).map(names).unwrap_or_default(),
+            is_dir,
+        };
+        let mut is_excluded = false;
+        for pattern in &mut self.patterns {
+            is_excluded |= pattern.matches(&candidate);
+        }
+        is_excluded
     }
-    Ok(excluded)
+
+    /// As among the inputs, an existing name such as `a[1].jpg` is not a pattern. Returns true if the wildcards of such a name have
+    /// matched, so that all paths must be tested again.
+    pub(super) fn prefer_names(&mut self) -> bool {
+        let mut was_wrong = false;
+        for pattern in self.patterns.iter_mut().filter(|pattern| pattern.is_name) {
+            pattern.wildcards.clear();
+            was_wrong |= std::mem::take(&mut pattern.has_wildcard_match);
+        }
+        was_wrong
+    }
+
+    pub(super) fn warn_of_unused(&self, events: &Events) {
+        for pattern in &self.patterns {
+            if !pattern.is_name && !pattern.has_wildcard_match {
+                events.warn(format_args!("--exclude {:?} matches no input", pattern.text));
+            }
+        }
+    }
+}
+
+impl Excluded {
+    fn parse(text: &str) -> Result<Self, String> {
+        if text.is_empty() {
+            return Err("the pattern is empty; name a file or a directory".to_owned());
+        }
+        let alternatives = expand_braces(text)?;
+        let wildcards = alternatives.iter().map(|text| Rule::new(text, Part::parse));
+        Ok(Self {
+            text: text.to_owned(),
+            literal: Rule::new(text, |name| Part::Name(name.to_owned())),
+            wildcards: wildcards.collect(),
+            is_name: false,
+            has_wildcard_match: false,
+        })
+    }
+
+    fn matches(&mut self, path: &Candidate) -> bool {
+        if self.literal.matches(path) {
+            self.is_name = true;
+            return true;
+        }
+        let is_match = self.wildcards.iter().any(|rule| rule.matches(path));
+        self.has_wildcard_match |= is_match;
+        is_match
+    }
 }
 
 /// Returns the paths that match one pattern of `--exclude`. Each path comes with the directory in which it was found, and need not exist.
@@ -50,65 +121,31 @@ pub(super) fn excluded_files(
 /// # Errors
 /// Fails if the pattern is empty or too large, or if the current directory is unknown.
 pub fn excluded_by<'a>(pattern: &str, files: &[(&'a Path, &Path)]) -> Result<Vec<&'a Path>> {
-    matching_paths(pattern, &candidates(files, &Here::new()?))
+    let inside = files
+        .iter()
+        .flat_map(|(path, root)| [root.join("*"), path.to_path_buf()]);
+    let mut exclusion = Exclusion::new(&[pattern.to_owned()], inside)?;
+    loop {
+        let paths = files.iter().map(|(path, _)| *path);
+        let found = paths.filter(|path| exclusion.matches(path, false)).collect();
+        if !exclusion.prefer_names() {
+            return Ok(found);
+        }
+    }
 }
 
-fn matching_paths<'a>(pattern: &str, files: &[Candidate<'a>]) -> Result<Vec<&'a Path>> {
-    let found = matching(pattern, files);
-    let found = found.map_err(|error| Error::usage(format!("--exclude {pattern:?}: {error}")))?;
-    Ok(found.into_iter().map(|file| file.path).collect())
-}
-
-/// An input file, with the names in each form of its path.
-struct Candidate<'a> {
-    path: &'a Path,
+/// A file or a directory, with the names in each form of its path.
+struct Candidate {
     absolute: Vec<String>,
     from_here: Vec<String>,
     from_root: Vec<String>,
-}
-
-fn candidates<'a>(inputs: &[(&'a Path, &Path)], here: &Here) -> Vec<Candidate<'a>> {
-    let mut files = Vec::new();
-    let mut inside = Vec::new();
-    for (path, root) in inputs {
-        let resolved = here.resolve(path);
-        inside.extend([here.resolve(root).join("*"), resolved.clone()]);
-        files.push((*path, resolved));
-    }
-    let root = common_dir(&inside);
-    let candidates = files.into_iter().map(|(path, resolved)| Candidate {
-        path,
-        absolute: names(&resolved),
-        from_here: names(&here.spell(&resolved, true)),
-        from_root: names(resolved.strip_prefix(&root).unwrap_or(&resolved)),
-    });
-    candidates.collect()
+    is_dir: bool,
 }
 
 fn names(path: &Path) -> Vec<String> {
     let parts = path.components().filter(|part| *part != Component::RootDir);
     let names = parts.map(|part| part.as_os_str().to_string_lossy().into_owned());
     names.collect()
-}
-
-fn matching<'a, 'b>(
-    text: &str,
-    files: &'a [Candidate<'b>],
-) -> Result<Vec<&'a Candidate<'b>>, String> {
-    if text.is_empty() {
-        return Err("the pattern is empty; name a file or a directory".to_owned());
-    }
-    // As among the inputs, an existing name such as `a[1].jpg` is not a pattern.
-    let literal = Rule::new(text, |name| Part::Name(name.to_owned()));
-    let named: Vec<_> = files.iter().filter(|file| literal.matches(file)).collect();
-    if !named.is_empty() {
-        return Ok(named);
-    }
-    let alternatives = expand_braces(text)?;
-    let rules = alternatives.iter().map(|text| Rule::new(text, Part::parse));
-    let rules: Vec<Rule> = rules.collect();
-    let is_match = |file: &&Candidate<'_>| rules.iter().any(|rule| rule.matches(file));
-    Ok(files.iter().filter(is_match).collect())
 }
 
 /// A pattern without braces.
@@ -170,17 +207,19 @@ impl Rule {
         }
     }
 
-    fn matches(&self, file: &Candidate<'_>) -> bool {
+    fn matches(&self, path: &Candidate) -> bool {
+        let skips_last = self.needs_directory && !path.is_dir;
+        let begins =
+            |names: &[String]| self.begins(&names[..names.len().saturating_sub(skips_last.into())]);
         match self.start {
-            Start::Slash => self.begins(&file.absolute) || self.begins(&file.from_root),
-            Start::Dot => self.begins(&file.from_here),
-            Start::Name => self.begins(&file.from_here) || self.begins(&file.from_root),
+            Start::Slash => begins(&path.absolute) || begins(&path.from_root),
+            Start::Dot => begins(&path.from_here),
+            Start::Name => begins(&path.from_here) || begins(&path.from_root),
         }
     }
 
     /// Whether the pattern matches a path, or one of its directories.
     fn begins(&self, names: &[String]) -> bool {
-        let names = &names[..names.len().saturating_sub(self.needs_directory.into())];
         // For each length, whether the parts so far match that many names.
         let mut matched = vec![false; names.len() + 1];
         matched[0] = true;
@@ -209,12 +248,11 @@ mod tests {
     #[test]
     fn a_pattern_matches_names_at_any_depth_and_paths_from_here_or_from_the_root() {
         let all = ["a1.jpg", "a[1].jpg", "raw/.b.tmp", "raw/c/d.jpg", "x/raw"];
-        let files = all.map(|path| Candidate {
-            path: Path::new(path),
-            absolute: names(&Path::new("/home/in").join(path)),
-            from_here: names(&Path::new("in").join(path)),
-            from_root: names(Path::new(path)),
-        });
+        let paths = all.map(|path| Path::new("in").join(path));
+        let files = paths.each_ref().map(|path| (path.as_path(), Path::new("in")));
+        let current = std::env::current_dir().unwrap();
+        let absolute = format!("{}/in/*/*/*.jpg", current.display());
+        let above = current.file_name().unwrap().to_str().unwrap();
         for (pattern, expected) in [
             ("*.tmp", &all[2..3]),
             ("*.{tmp,png}", &all[2..3]),
@@ -224,34 +262,35 @@ mod tests {
             ("**/raw/**", &all[2..4]),
             ("raw/c", &all[3..4]),
             ("./in//raw/c/", &all[3..4]),
-            ("/home/in/*/*/*.jpg", &all[3..4]),
+            (&absolute, &all[3..4]),
             ("in/*.jpg", &all[..2]),
             ("in/**/d.jpg", &all[3..4]),
             ("in/a[1].jpg", &all[1..2]),
             ("a[1].jpg", &all[1..2]),
             ("a[12].jpg", &all[..1]),
             ("in", &all),
-            ("home", &[]),
+            (above, &[]),
             ("c/d.jpg", &[]),
             ("./raw", &[]),
         ] {
-            let found = matching(pattern, &files).unwrap();
-            let found: Vec<_> = found.iter().filter_map(|file| file.path.to_str()).collect();
+            let found = excluded_by(pattern, &files).unwrap();
+            let found: Vec<_> = found.iter().map(|path| &path.to_str().unwrap()[3..]).collect();
             assert_eq!(found, expected, "{pattern}");
         }
-        assert!(matching("", &files).is_err());
+        assert!(excluded_by("", &files).is_err());
     }
 
     #[test]
     fn a_name_above_the_root_matches_only_in_a_path() {
-        let files = [Candidate {
-            path: Path::new(""),
+        let file = Candidate {
             absolute: names(Path::new("/tmp/photos/a")),
             from_here: names(Path::new("../tmp/photos/a")),
             from_root: names(Path::new("a")),
-        }];
-        for (pattern, count) in [("tmp", 0), (".*", 0), ("../tmp/*/a", 1), ("/tmp", 1)] {
-            assert_eq!(matching(pattern, &files).unwrap().len(), count, "{pattern}");
+            is_dir: false,
+        };
+        for (pattern, is_match) in [("tmp", false), (".*", false), ("../tmp/*/a", true), ("/tmp", true)] {
+            let found = Excluded::parse(pattern).unwrap().matches(&file);
+            assert_eq!(found, is_match, "{pattern}");
         }
     }
 }

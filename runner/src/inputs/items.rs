@@ -1,9 +1,11 @@
 //! Makes the items of a run from *inputs*, which are arguments, lines of stdin, or files.
 
 use crate::error::{Error, Result};
+use crate::hashes::key;
 use crate::inputs::template::Text;
 use crate::inputs::{Item as Input, Jobs, Template};
 use quorate_work_queue::pipelines::Item;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Turns inputs into items.
@@ -11,11 +13,17 @@ use std::sync::Arc;
 pub struct Items {
     jobs: Jobs,
     labels: Vec<(Arc<str>, Text)>,
+    /// A hash of the templates.
+    pub(crate) hash: String,
 }
 
 impl Items {
     /// Parses the templates of the payload and of the labels.
     pub fn parse(template: Option<&str>, labels: &[(Arc<str>, Arc<str>)]) -> Result<Self> {
+        let sorted: BTreeSet<_> = labels.iter().collect();
+        let texts = sorted.iter().flat_map(|(name, value)| [&**name, &**value]);
+        let texts: Vec<&[u8]> = texts.chain(template).map(str::as_bytes).collect();
+        let hash = key("templates", &texts);
         let template = template.map(Template::parse).transpose();
         let labels = labels
             .iter()
@@ -28,6 +36,7 @@ impl Items {
             labels: labels
                 .collect::<Result<_, String>>()
                 .map_err(Error::usage)?,
+            hash,
         })
     }
 

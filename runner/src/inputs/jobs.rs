@@ -2,6 +2,7 @@
 
 use super::source::Item;
 use super::template::{Template, Text};
+use crate::input_time;
 use bytes::Bytes;
 use quorate_work_queue::machine::{BatchId, NewJob, limits};
 use std::sync::Arc;
@@ -60,6 +61,9 @@ impl Jobs {
             .and_then(|file| file.blob.clone())
             .into_iter()
             .collect();
+        if let Some(modified) = item.file.as_ref().and_then(|file| file.modified) {
+            input_time::add(&mut job.labels, input_time::to_text(modified))?;
+        }
         job.dedupe_key = key(&self.dedupe)?;
         job.batch = batch.map(|batch| (batch, item.index));
         Ok(job)
@@ -132,6 +136,7 @@ mod tests {
             path: "/in/a.mp4".into(),
             size: 7,
             blob: Some(blob.clone()),
+            ..File::default()
         });
         let made = jobs().make(&[film], None).unwrap();
         assert_eq!(made[0].inputs, [blob]);

@@ -1,11 +1,13 @@
-//! Reads *inputs*, which are files, lines of stdin or arguments, and makes the items of a run or the jobs of `quorate submit`.
+//! Reads *inputs*, which are files, directories, lines of stdin or arguments, and makes the items of a run or the jobs of
+//! `quorate submit`.
 //!
-//! `source` reads them, `selection` finds the files of a `pattern`, and `exclusion` leaves some out. `chunks` groups them, and
-//! `upload` copies their files to the blob store.
+//! `source` reads them. `selection` chooses among the paths that `walk` finds for a `pattern`, and `exclusion` leaves some out.
+//! `chunks` groups them, and `upload` and `directory` copy their files to the blob store.
 //! `template` makes the payloads, `jobs` the jobs, and `items` the items. `content` is the hashed input of a run.
 
 pub mod chunks;
 pub(crate) mod content;
+pub(crate) mod directory;
 mod exclusion;
 mod items;
 mod jobs;
@@ -15,6 +17,7 @@ mod selection;
 pub mod source;
 pub mod template;
 pub mod upload;
+mod walk;
 
 pub use exclusion::excluded_by;
 pub use items::Items;
@@ -26,63 +29,97 @@ use crate::error::{Error, Result};
 use crate::event::Events;
 use bytes::Bytes;
 use quorate_work_queue::jobs::NewJob;
-use selection::{Selection, root_of};
-use std::collections::HashSet;
+use selection::{root_of, select};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The inputs of a run.
 #[derive(Clone)]
 pub(crate) struct Inputs {
-    /// Each input with the root of its argument. The excluded files are still here, because they count for the root of the run.
+    /// Each input with the root of its argument.
     pub(crate) all: Vec<(Item, PathBuf)>,
-    /// The indexes of the files that the run leaves out.
-    pub(crate) excluded: HashSet<u32>,
+    /// The indexes of the inputs of each path or pattern.
+    ranges: Vec<Range<usize>>,
+    /// The files and directories that the run leaves out.
+    excluded: Vec<PathBuf>,
+    /// The roots of the arguments whose inputs are all left out. They still count for the root of the run.
+    other_roots: Vec<PathBuf>,
 }
 
-/// Reads all inputs of a run, in the order of the arguments. Each file occurs once. `exclude` has the patterns of `--exclude`.
+impl Inputs {
+    /// Returns the inputs in the order that the runs of version 0.1.3 have, in which `part10` comes before `part2`.
+    pub(crate) fn in_byte_order(&self) -> Self {
+        let mut inputs = self.clone();
+        for range in &self.ranges {
+            let files = &mut inputs.all[range.clone()];
+            files.sort_by(|one, other| Path::new(&one.0.text).cmp(Path::new(&other.0.text)));
+        }
+        for (index, (input, _)) in (0..).zip(&mut inputs.all) {
+            input.index = index;
+        }
+        inputs
+    }
+}
+
+/// Reads all inputs of a run, in the order of the arguments. Each file occurs once. `exclude` has the patterns of `--exclude`, and
+/// `own_dirs` are the directories to which the run writes.
 pub(crate) fn read(
     arguments: &[String],
     exclude: &[String],
     stdin: Option<Source>,
+    own_dirs: &[PathBuf],
     events: &Events,
 ) -> Result<Inputs> {
     let payloads = |source: Source| -> Result<Vec<(Item, PathBuf)>, String> {
         let items = source.items(events)?;
         items.map(|item| Ok((item?, PathBuf::new()))).collect()
     };
-    let mut selection = Selection::new(events);
-    let mut inputs = Vec::new();
+    let is_path = |text: &str| !is_json(text) || Path::new(text).symlink_metadata().is_ok();
+    let texts = arguments.iter().map(String::as_str);
+    let paths: Vec<&str> = texts.filter(|text| is_path(text)).collect();
+    let selection = select(&paths, exclude, own_dirs, events).map_err(Error::usage)?;
+
+    let mut inputs = Inputs {
+        all: Vec::new(),
+        ranges: Vec::new(),
+        excluded: selection.excluded.into_iter().collect(),
+        other_roots: Vec::new(),
+    };
+    let mut selected = paths.iter().zip(selection.inputs).peekable();
     for text in arguments {
-        if is_json(text) && !Path::new(text).is_file() {
-            inputs.extend(payloads(Source::Arguments(vec![text.clone()])).map_err(Error::usage)?);
-        } else {
-            let root = root_of(text);
-            for file in selection.add(text).map_err(Error::usage)? {
-                inputs.push((Item::of_file(0, file), root.clone()));
-            }
+        let Some((_, files)) = selected.next_if(|(path, _)| **path == text.as_str()) else {
+            let payload = payloads(Source::Arguments(vec![text.clone()]));
+            inputs.all.extend(payload.map_err(Error::usage)?);
+            continue;
+        };
+        let root = root_of(text);
+        let first = inputs.all.len();
+        inputs.ranges.push(first..first + files.len());
+        if files.is_empty() && !inputs.excluded.is_empty() {
+            inputs.other_roots.push(root.clone());
         }
+        let files = files.into_iter().map(|file| Item::of_file(0, file));
+        inputs.all.extend(files.map(|input| (input, root.clone())));
     }
-    let excluded_paths = exclusion::excluded_files(exclude, &inputs, events)?;
-    selection
-        .finish(|path| excluded_paths.contains(path))
-        .map_err(Error::usage)?;
     if let Some(source) = stdin {
-        inputs.extend(payloads(source).map_err(Error::usage)?);
+        inputs.all.extend(payloads(source).map_err(Error::usage)?);
     }
-    let mut excluded = HashSet::new();
-    for (index, (input, _)) in inputs.iter_mut().enumerate() {
+    for (index, (input, _)) in inputs.all.iter_mut().enumerate() {
         input.index =
             u32::try_from(index).map_err(|_| Error::usage("there are too many inputs"))?;
-        let file = input.file.as_ref();
-        if file.is_some_and(|file| excluded_paths.contains(&file.path)) {
-            excluded.insert(input.index);
-        }
     }
-    Ok(Inputs {
-        all: inputs,
-        excluded,
-    })
+    if !inputs.all.is_empty() {
+        Ok(inputs)
+    } else if inputs.excluded.is_empty() {
+        Err(Error::usage(
+            "the run has no inputs, because standard input is empty; check the command that writes to it",
+        ))
+    } else {
+        Err(Error::usage(
+            "--exclude leaves out all inputs; use a narrower pattern, or name more inputs",
+        ))
+    }
 }
 
 /// Returns the path of the input among the labels of an item or a job.

@@ -3,8 +3,11 @@
 //! The path of a file is a part of its key in the cache. So it depends neither on the other inputs, nor on the place of the project.
 
 use crate::error::{Error, Result};
+use crate::hashes::key;
+use crate::input_time;
 use crate::inputs::Item as Input;
 use crate::inputs::Items;
+use crate::inputs::source::File;
 use quorate_work_queue::limits;
 use quorate_work_queue::pipelines::{Item, PipelineSpec};
 use std::path::{Path, PathBuf};
@@ -43,20 +46,26 @@ impl Here {
     }
 }
 
-/// Returns the item of a file with an absolute path. The labels of its origin have `shown` for that path, and `root`.
+/// Returns the item of a file or a directory with an absolute path. The labels of its origin have `shown` for that path, `root`, and
+/// its time.
 pub(crate) fn item_of(
     items: &Items,
     spec: &PipelineSpec,
     mut input: Input,
     (shown, root): (&Path, &Path),
 ) -> Result<Item> {
-    let label = shown.to_string_lossy();
+    let mut label = shown.to_string_lossy().into_owned();
+    let is_directory = input.file.as_ref().is_some_and(|file| file.members.is_some());
+    let time = input.file.as_ref().and_then(|file| time_label(file, spec));
     // Without an edition there is no cache, and the workers may open the path in the payload.
     if let Some(file) = input.file.as_mut().filter(|_| spec.is_edition_2()) {
         shown.clone_into(&mut file.path);
-        input.text = label.to_string();
+        input.text.clone_from(&label);
     }
     let mut item = items.make(&input)?;
+    if is_directory {
+        label.push('/');
+    }
     let root = root.to_string_lossy();
     for (key, value) in [(Item::INPUT, &*label), (Item::INPUT_ROOT, &*root)] {
         if item.label(key).is_some() {
@@ -81,7 +90,21 @@ pub(crate) fn item_of(
             "{label}: its label {key} would have more than {bytes_max} bytes; shorten the path or the label"
         )));
     }
+    if let Some(time) = time {
+        input_time::add(&mut item.labels, time).map_err(Error::usage)?;
+    }
     Ok(item)
+}
+
+/// With `keep_times`, the label is in the key of a job. That of a directory must then change with the time of each of its files.
+fn time_label(file: &File, spec: &PipelineSpec) -> Option<String> {
+    let newest = input_time::to_text(file.modified?);
+    let Some(members) = file.members.as_ref().filter(|_| spec.keeps_times()) else {
+        return Some(newest);
+    };
+    let times = members.iter().map(|member| input_time::to_text(member.modified) + " ");
+    let hash = key("times", &[times.collect::<String>().as_bytes()]);
+    Some(format!("{newest} {hash}"))
 }
 
 /// Returns the deepest directory that contains all these files.

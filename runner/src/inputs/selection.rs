@@ -1,92 +1,216 @@
-//! Selects files by paths and patterns as bash does with `globstar`, so that quotes around a pattern change nothing.
+//! Selects the files and directories that arguments name. Each file is taken once, or the selection fails and names it.
 
+use super::exclusion::Exclusion;
 use super::pattern::{Pattern, expand_braces};
 use super::source::File;
+use super::walk::{Walk, is_hidden};
 use crate::event::Events;
-use std::collections::HashSet;
-use std::fs::DirEntry;
-use std::io::ErrorKind;
+use crate::order;
+use quorate_core::text::{count, on_one_line, shell_word};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 
-/// Selects each file once, even if several arguments or links to directories lead to it. A link to a file counts as a file of its
-/// own, because it has its own name.
-pub(crate) struct Selection<'a> {
-    events: &'a Events,
-    /// The selected files, without links in their directories.
-    selected: HashSet<PathBuf>,
-    /// The error for an argument that names a directory or a special file. A shell passes those among the files if it expands a
-    /// pattern, so it applies only if there are no files.
-    skipped: Option<String>,
-    /// The absolute paths that cannot be inputs, such as broken links, with their errors. A user can still exclude them.
-    unusable: Vec<(PathBuf, String)>,
+/// The limit on the paths that an error names, so that it fits on a screen.
+const NAMED_MAX: usize = 10;
+
+/// The inputs that some arguments name.
+pub(super) struct Selection {
+    /// The inputs of each argument, in [order](crate::order).
+    pub(super) inputs: Vec<Vec<File>>,
+    /// The files and directories that `--exclude` leaves out.
+    pub(super) excluded: BTreeSet<PathBuf>,
 }
 
-impl<'a> Selection<'a> {
-    pub(crate) fn new(events: &'a Events) -> Self {
-        Self {
-            events,
-            selected: HashSet::new(),
-            skipped: None,
-            unusable: Vec::new(),
+/// A file or a directory that an argument names.
+struct Match {
+    argument: usize,
+    path: PathBuf,
+    /// See [`real_path`].
+    real: PathBuf,
+    metadata: Metadata,
+}
+
+/// Selects the inputs of paths and patterns. A directory among them lacks what it has of the `own_dirs`.
+pub(super) fn select(
+    arguments: &[&str],
+    exclude: &[String],
+    own_dirs: &[PathBuf],
+    events: &Events,
+) -> Result<Selection, String> {
+    let roots = arguments.iter().map(|argument| root_of(argument).join("*"));
+    let mut exclusion = Exclusion::new(exclude, roots).map_err(|error| error.message())?;
+    loop {
+        let selection = select_with(arguments, own_dirs, Walk::new(&mut exclusion));
+        if !exclusion.prefer_names() {
+            return selection.inspect(|_| exclusion.warn_of_unused(events));
         }
     }
+}
 
-    /// Returns the files of a path or a pattern that are not selected yet, sorted by path. A pattern without a match is an error,
-    /// because it usually contains a typing mistake.
-    pub(crate) fn add(&mut self, argument: &str) -> Result<Vec<File>, String> {
-        // An existing name is not a pattern. It may come from one that the shell has expanded, and contain special characters.
-        let exists = Path::new(argument).symlink_metadata().is_ok();
-        let paths = match exists {
-            true => vec![argument.into()],
-            false => {
-                expand(argument, self.events).map_err(|error| format!("{argument:?}: {error}"))?
-            }
+fn select_with(
+    arguments: &[&str],
+    own_dirs: &[PathBuf],
+    mut walk: Walk<'_>,
+) -> Result<Selection, String> {
+    let mut matches = Vec::new();
+    let mut taken = BTreeSet::new();
+    for (index, argument) in arguments.iter().enumerate() {
+        let mut found = matches_of(index, argument, &mut walk)?;
+        found.retain(|found| taken.insert(found.real.clone()));
+        matches.append(&mut found);
+    }
+
+    let own_dirs = own_dirs.iter().filter_map(|dir| dir.canonicalize().ok());
+    let own_dirs: Vec<PathBuf> = own_dirs.collect();
+    let has_files = matches.iter().any(|found| found.metadata.is_file());
+    let mut inputs = vec![Vec::new(); arguments.len()];
+    for found in matches {
+        let mut input = File {
+            path: absolute(&found.path)?,
+            size: found.metadata.len(),
+            modified: found.metadata.modified().ok(),
+            ..File::default()
         };
-        let mut found = Vec::new();
-        for path in &paths {
-            match examine(path) {
-                Ok(file) => found.extend(file),
-                Err(error) => found.push(self.defer(path, &*error)),
+        // The caller drops its own directories, like the files in them.
+        if found.metadata.is_dir() && !own_dirs.iter().any(|dir| found.real.starts_with(dir)) {
+            if only_leads_to_others(&found, &taken, &mut walk)? {
+                continue;
             }
-        }
-        if found.is_empty() {
-            let error = format!("{argument:?} matches no file{}", hint(argument, &paths));
-            if !exists {
-                return Err(error);
+            let members = walk.members(&found.path, &own_dirs);
+            // A shell passes the directories among the files of `in/**/*`, also those that have none.
+            if has_files && members.iter().all(|member| member.path.starts_with('.')) {
+                continue;
             }
-            self.skipped.get_or_insert(error);
+            if members.is_empty() && !has_problem_below(&found.path, &walk.problems) {
+                walk.note(&found.path, "the directory has no files");
+            }
+            input = File::directory(input.path, members);
         }
-        // Of several paths to a file, one without links is preferred.
-        found.sort_by_key(|(file, real)| file.path != *real);
-        let is_new = |(file, real)| self.selected.insert(real).then_some(file);
-        let mut files = Vec::from_iter(found.into_iter().filter_map(is_new));
-        files.sort_by(|a: &File, b| a.path.cmp(&b.path));
-        Ok(files)
+        inputs[found.argument].push(input);
+    }
+    if !walk.problems.is_empty() {
+        return Err(refusal(&walk.problems));
+    }
+    let excluded = walk.excluded;
+    Ok(Selection { inputs, excluded })
+}
+
+/// Returns the matches of one argument in order. A pattern without any is an error, because it usually contains a typing mistake.
+fn matches_of(index: usize, argument: &str, walk: &mut Walk<'_>) -> Result<Vec<Match>, String> {
+    // An existing name is not a pattern. It may come from one that the shell has expanded, and contain special characters.
+    let exists = Path::new(argument).symlink_metadata().is_ok();
+    let omissions = walk.omissions;
+    let paths = if exists {
+        vec![argument.into()]
+    } else {
+        let expanded = walk.expand(argument);
+        expanded.map_err(|error| format!("{argument:?}: {error}"))?
+    };
+    // `**` goes into the directories, so they are no inputs.
+    let is_recursive = !exists && argument.split('/').any(|part| part == "**");
+    let takes_directories = !is_recursive || argument.ends_with('/');
+
+    let mut found = Vec::new();
+    let mut has_directories = false;
+    for path in paths {
+        if !takes_directories && path.is_dir() {
+            has_directories = true;
+        } else if let Some(metadata) = walk.examine(&path) {
+            found.push(Match {
+                argument: index,
+                real: real_path(&path, metadata.is_dir())?,
+                path,
+                metadata,
+            });
+        }
+    }
+    if found.is_empty() && !exists && walk.omissions == omissions {
+        let hint = hint(argument, has_directories);
+        return Err(format!("{argument:?} matches no file{hint}"));
     }
 
-    /// Keeps the error of a path for [`Self::finish`], and returns an empty file in its place.
-    fn defer(&mut self, path: &Path, error: &dyn std::error::Error) -> (File, PathBuf) {
-        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let problem = format!("{}: {error}", path.display());
-        self.unusable.push((absolute.clone(), problem));
-        let file = File {
-            path: absolute.clone(),
-            size: 0,
-            blob: None,
-        };
-        (file, absolute)
-    }
+    // Of several paths to a file, one without links is preferred.
+    found.sort_by_cached_key(|found| absolute(&found.path).as_ref() != Ok(&found.real));
+    let mut seen = HashSet::new();
+    found.retain(|found| seen.insert(found.real.clone()));
+    order::sort_by_path(&mut found, |found| &found.path);
+    Ok(found)
+}
 
-    /// Fails if a path that is not excluded cannot be an input, or if the arguments have named only directories or special files.
-    pub(crate) fn finish(self, is_excluded: impl Fn(&Path) -> bool) -> Result<(), String> {
-        let mut unusable = self.unusable.into_iter();
-        if let Some((_, problem)) = unusable.find(|(path, _)| !is_excluded(path)) {
-            return Err(problem);
+fn has_problem_below(dir: &Path, problems: &BTreeMap<PathBuf, String>) -> bool {
+    let mut later = problems.range(dir.to_owned()..);
+    later.next().is_some_and(|(path, _)| path.starts_with(dir))
+}
+
+/// Whether the entries of a directory are inputs themselves, as when a shell has expanded `in/**/*`. Fails if only some are.
+fn only_leads_to_others(
+    dir: &Match,
+    taken: &BTreeSet<PathBuf>,
+    walk: &mut Walk<'_>,
+) -> Result<bool, String> {
+    // The paths below a directory follow it.
+    let next = taken.range(dir.real.clone()..).nth(1);
+    let Some(inner) = next.filter(|path| path.starts_with(&dir.real)) else {
+        return Ok(false);
+    };
+    for entry in walk.entries(&dir.path) {
+        let path = dir.path.join(entry.file_name());
+        if !is_hidden(&entry)
+            && let Some(metadata) = walk.examine(&path)
+            && !taken.contains(&real_path(&path, metadata.is_dir())?)
+        {
+            return Err(format!(
+                "the directory {} is an input, and so is {} within it; name only one of them",
+                dir.path.display(),
+                inner.display()
+            ));
         }
-        self.skipped
-            .filter(|_| self.selected.is_empty())
-            .map_or(Ok(()), Err)
     }
+    Ok(true)
+}
+
+fn absolute(path: &Path) -> Result<PathBuf, String> {
+    let absolute = std::path::absolute(path);
+    let absolute = absolute.map_err(|error| format!("{}: {error}", path.display()))?;
+    if absolute.to_str().is_none() {
+        let path = absolute.display();
+        return Err(format!("{path}: the path is not UTF-8; rename it"));
+    }
+    // This drops a final slash.
+    Ok(absolute.components().collect())
+}
+
+/// Returns a path without links to directories. A link to a file counts as a file of its own, because it has its own name.
+fn real_path(path: &Path, is_dir: bool) -> Result<PathBuf, String> {
+    let path = Path::new(".").join(path);
+    let real = match (path.parent(), path.file_name()) {
+        (Some(dir), Some(name)) if !is_dir => dir.canonicalize().map(|dir| dir.join(name)),
+        _ => path.canonicalize(),
+    };
+    real.map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// Names the paths that cannot be inputs, and the options that leave them out.
+fn refusal(problems: &BTreeMap<PathBuf, String>) -> String {
+    let mut text = format!("cannot take {}:", count(problems.len() as u64, "input"));
+    let mut options = String::new();
+    for (path, problem) in problems.iter().take(NAMED_MAX) {
+        let path = path.to_string_lossy();
+        text += &format!("\n  {}: {problem}", on_one_line(&path));
+        let pattern = path.replace(
+            |next: char| next == char::REPLACEMENT_CHARACTER || next.is_control(),
+            "?",
+        );
+        // A pattern without a slash would match at any depth, and one with a dash would look like an option.
+        let needs_dot = !pattern.contains('/') || pattern.starts_with('-');
+        let dot = if needs_dot { "./" } else { "" };
+        options += &format!(" --exclude {}", shell_word(&format!("{dot}{pattern}")));
+    }
+    if problems.len() > NAMED_MAX {
+        text += &format!("\n  and {} more", problems.len() - NAMED_MAX);
+    }
+    text + "\ncorrect that, or add" + &options
 }
 
 /// Returns the directory of a file, or that of a pattern before its first wildcard or alternative. It is relative if the argument is.
@@ -96,12 +220,13 @@ pub(crate) fn root_of(argument: &str) -> PathBuf {
         return path.parent().unwrap_or(path).to_owned();
     }
     let alternatives = expand_braces(argument).unwrap_or_default();
-    let (mut root, mut prefix) = (PathBuf::new(), String::new());
+    let mut root = PathBuf::new();
+    let mut prefix = String::new();
     let first = alternatives.first().map_or("", String::as_str);
     for part in first.split_inclusive('/') {
         prefix.push_str(part);
-        let is_common =
-            part.ends_with('/') && alternatives.iter().all(|it| it.starts_with(&prefix));
+        let is_within = |text: &String| text.starts_with(&prefix) && text.len() > prefix.len();
+        let is_common = part.ends_with('/') && alternatives.iter().all(is_within);
         match Pattern::new(&prefix).literal().filter(|_| is_common) {
             Some(dir) => root = dir.into(),
             None => break,
@@ -110,9 +235,9 @@ pub(crate) fn root_of(argument: &str) -> PathBuf {
     root
 }
 
-fn hint(pattern: &str, matches: &[PathBuf]) -> &'static str {
-    if matches.iter().any(|path| path.is_dir()) {
-        " but a directory; add /* for its files, or /**/* for all files below it"
+fn hint(pattern: &str, has_directories: bool) -> &'static str {
+    if has_directories {
+        " but a directory; add / to make each directory one input, or /**/* for the files below it"
     } else if pattern.contains('[') {
         r"; if a name contains brackets, write them as \[ and \]"
     } else if pattern.starts_with('~') {
@@ -120,114 +245,6 @@ fn hint(pattern: &str, matches: &[PathBuf]) -> &'static str {
     } else {
         ""
     }
-}
-
-/// Returns a regular file, and its path without links in its directories.
-fn examine(path: &Path) -> Result<Option<(File, PathBuf)>, Box<dyn std::error::Error>> {
-    let metadata = match path.metadata() {
-        Err(error) if path.is_symlink() => {
-            return Err(format!("cannot follow the link: {error}; repair or remove it").into());
-        }
-        metadata => metadata?,
-    };
-    let path = std::path::absolute(path)?;
-    let (true, Some(dir), Some(name)) = (metadata.is_file(), path.parent(), path.file_name())
-    else {
-        return Ok(None);
-    };
-    if path.to_str().is_none() {
-        return Err("the path is not UTF-8; rename it".into());
-    }
-    let real = dir.canonicalize()?.join(name);
-    let (size, blob) = (metadata.len(), None);
-    Ok(Some((File { path, size, blob }, real)))
-}
-
-/// Returns the existing paths that match a pattern.
-fn expand(pattern: &str, events: &Events) -> Result<Vec<PathBuf>, String> {
-    let mut found = Vec::new();
-    let alternatives = expand_braces(pattern)?;
-    for pattern in &alternatives {
-        // As without quotes, a gap in `page{1..500}.tif` is an error.
-        if let Some(path) = Pattern::new(pattern)
-            .literal()
-            .filter(|_| alternatives.len() > 1)
-            && Path::new(&path).symlink_metadata().is_err()
-        {
-            return Err(format!("{path:?} matches no file"));
-        }
-        let mut parts = Vec::from_iter(pattern.split('/'));
-        parts.dedup_by(|a, b| *a == "**" && *b == "**");
-        let mut paths = vec![PathBuf::from(if pattern.starts_with('/') {
-            "/"
-        } else {
-            ""
-        })];
-        for (index, part) in parts.iter().enumerate() {
-            let name = Pattern::new(part);
-            let step = |dir: &PathBuf| match name.literal() {
-                Some(name) => vec![dir.join(name)],
-                None if *part == "**" => {
-                    let (is_first, is_last) = (index == 0, index + 1 == parts.len());
-                    // In bash, `**/` matches a link to a directory unless it begins the pattern.
-                    tree(dir, events, |entry| {
-                        is_last || (!is_first && entry.path().is_dir())
-                    })
-                }
-                None => {
-                    let names = entries(dir, events)
-                        .into_iter()
-                        .map(|entry| entry.file_name());
-                    let names = names.filter(|it| name.matches_name(&it.to_string_lossy()));
-                    names.map(|name| dir.join(name)).collect()
-                }
-            };
-            paths = paths.iter().flat_map(step).collect();
-            paths.sort();
-            paths.dedup();
-        }
-        found.extend(
-            paths
-                .into_iter()
-                .filter(|path| path.symlink_metadata().is_ok()),
-        );
-    }
-    Ok(found)
-}
-
-/// Returns a directory, those below it, and their other entries that are `wanted`. It leaves out hidden names, and enters no links.
-fn tree(root: &Path, events: &Events, wanted: impl Fn(&DirEntry) -> bool) -> Vec<PathBuf> {
-    // With the slash at its end, the path exists only if it is a directory.
-    let (mut found, mut pending) = (Vec::new(), vec![root.join("")]);
-    while let Some(dir) = pending.pop() {
-        for entry in entries(&dir, events) {
-            let name = entry.file_name();
-            if name.as_encoded_bytes().starts_with(b".") {
-                continue;
-            }
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                pending.push(dir.join(name));
-            } else if wanted(&entry) {
-                found.push(dir.join(name));
-            }
-        }
-        found.push(dir);
-    }
-    found
-}
-
-/// Lists a path if it is a directory. Like a shell, it skips one that cannot be read, but with a warning.
-fn entries(dir: &Path, events: &Events) -> Vec<DirEntry> {
-    let dir = Path::new(".").join(dir);
-    let listed = dir
-        .read_dir()
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    listed.unwrap_or_else(|error| {
-        if error.kind() == ErrorKind::PermissionDenied || dir.is_dir() {
-            events.warn(format_args!("skipping {}: {error}", dir.display()));
-        }
-        Vec::new()
-    })
 }
 
 #[cfg(test)]

@@ -1,13 +1,17 @@
 //! Reads the *items* of `quorate submit`, each of which is the input for one job. They come from arguments, from files that
 //! match a pattern, or from the lines of stdin.
 
-use super::{Selection, is_json};
+use super::is_json;
+use super::selection::select;
 use crate::event::Events;
+use crate::order;
 use quorate_core::encoding::Lines;
 use quorate_work_queue::machine::Blob;
 use serde::de::IgnoredAny;
 use std::io::{self, BufRead};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
 
 /// Maximum size of a line. An item may be longer than a payload, because a template can select parts of it.
 const LINE_BYTES_MAX: u64 = 1024 * 1024;
@@ -21,19 +25,54 @@ pub struct Item {
     pub text: String,
     /// Whether the text is JSON.
     pub is_json: bool,
-    /// The file, if the item is one.
+    /// The file or the directory, if the item is one.
     pub file: Option<File>,
 }
 
-/// A file for a job.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A file or a directory for a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct File {
     /// The absolute path by which the file was selected, with its links.
     pub path: PathBuf,
+    /// Size in bytes. For a directory, that of all its files.
+    pub size: u64,
+    /// The modification time. For a directory, that of its newest file.
+    pub modified: Option<SystemTime>,
+    /// The files of a directory, sorted by their paths.
+    pub members: Option<Arc<[Member]>>,
+    /// The file in the blob store, after the upload. For a directory, the list of its files.
+    pub blob: Option<Blob>,
+}
+
+/// A file within a directory that is one input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The path below the directory.
+    pub path: String,
     /// Size in bytes.
     pub size: u64,
-    /// The file in the blob store, after the upload.
-    pub blob: Option<Blob>,
+    pub modified: SystemTime,
+}
+
+impl File {
+    pub(super) fn directory(path: PathBuf, members: Vec<Member>) -> Self {
+        Self {
+            path,
+            size: members.iter().map(|member| member.size).sum(),
+            modified: members.iter().map(|member| member.modified).max(),
+            members: Some(members.into()),
+            blob: None,
+        }
+    }
+
+    /// Returns the path and the size of the file, or those of each file of the directory.
+    pub(crate) fn contents(&self) -> Vec<(PathBuf, u64)> {
+        let Some(members) = &self.members else {
+            return vec![(self.path.clone(), self.size)];
+        };
+        let content = |member: &Member| (self.path.join(&member.path), member.size);
+        members.iter().map(content).collect()
+    }
 }
 
 impl Item {
@@ -85,8 +124,13 @@ pub type ItemIter = Box<dyn Iterator<Item = Result<Item, String>> + Send>;
 pub enum Source {
     /// Arguments, which are JSON or any text.
     Arguments(Vec<String>),
-    /// Files that match one of these patterns, sorted by path.
-    Files(Vec<String>),
+    /// Files and directories, sorted by path.
+    Files {
+        /// Paths and patterns.
+        patterns: Vec<String>,
+        /// The patterns of `--exclude`.
+        exclude: Vec<String>,
+    },
     /// Lines of stdin.
     Lines,
     /// Lines of stdin that are JSON documents.
@@ -101,7 +145,9 @@ impl Source {
         let file = |(index, file): (u32, File)| Ok(Item::of_file(index, file));
         Ok(match self {
             Self::Arguments(arguments) => Box::new((0..).zip(arguments).map(argument)),
-            Self::Files(patterns) => Box::new((0..).zip(files(&patterns, events)?).map(file)),
+            Self::Files { patterns, exclude } => {
+                Box::new((0..).zip(files(&patterns, &exclude, events)?).map(file))
+            }
             Self::Lines => Box::new(lines(io::BufReader::new(io::stdin()), false)),
             Self::JsonLines => Box::new(lines(io::BufReader::new(io::stdin()), true)),
         })
@@ -109,14 +155,13 @@ impl Source {
 }
 
 /// Returns the files of all patterns, sorted by path.
-fn files(patterns: &[String], events: &Events) -> Result<Vec<File>, String> {
-    let mut selection = Selection::new(events);
-    let mut files = Vec::new();
-    for pattern in patterns {
-        files.extend(selection.add(pattern)?);
+fn files(patterns: &[String], exclude: &[String], events: &Events) -> Result<Vec<File>, String> {
+    let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
+    let mut files = select(&patterns, exclude, &[], events)?.inputs.concat();
+    if files.is_empty() {
+        return Err("--exclude leaves out all inputs; use a narrower pattern".to_owned());
     }
-    selection.finish(|_| false)?;
-    files.sort_by(|a: &File, b| a.path.cmp(&b.path));
+    order::sort_by_path(&mut files, |file| &file.path);
     Ok(files)
 }
 
@@ -153,7 +198,7 @@ mod tests {
     use std::os::unix::ffi::OsStringExt as _;
 
     fn files(patterns: &[String]) -> Result<Vec<File>, String> {
-        super::files(patterns, &Events::ignored())
+        super::files(patterns, &[], &Events::ignored())
     }
 
     fn read(text: &str, json: bool) -> Vec<Result<Item, String>> {
@@ -214,8 +259,8 @@ mod tests {
         assert_eq!(files(&["a.mp4", "b.mp4", "d.mp4"].map(pattern)), Ok(found));
         for (wrong, hint) in [
             ("*.nope", "no file"),
-            ("d*", "add /*"),
-            ("d.mp4", "add /*"),
+            ("**/d*", "add /"),
+            ("d.mp4", "has no files"),
             ("*.{mov,avi}", "no file"),
         ] {
             let error = files(&[pattern(wrong)]).unwrap_err();

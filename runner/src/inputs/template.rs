@@ -241,6 +241,7 @@ impl Field {
                 })?),
             None => Err("the template contains a placeholder for files; use --glob".to_owned()),
         };
+        let is_directory = item.file.as_ref().is_some_and(|file| file.members.is_some());
         let json = || serde_json::from_str::<&RawValue>(&item.text).ok();
         match self {
             Self::Index => raw(item.index),
@@ -250,6 +251,9 @@ impl Field {
             },
             Self::Path => of_file(|path| Some(path.as_os_str())),
             Self::Name => of_file(std::path::Path::file_name),
+            // The name of a directory has no extension.
+            Self::Stem if is_directory => of_file(std::path::Path::file_name),
+            Self::Ext if is_directory => raw(""),
             Self::Stem => of_file(std::path::Path::file_stem),
             Self::Ext => of_file(std::path::Path::extension),
             Self::Dir => of_file(|path| {
@@ -294,7 +298,7 @@ mod tests {
             file: Some(File {
                 path: "/in/a \"b\"\\.mp4".into(),
                 size: 1_000,
-                blob: None,
+                ..File::default()
             }),
         }
     }

@@ -1,5 +1,6 @@
 //! Uploads files to the blob store, from which workers fetch them.
 
+use super::directory;
 use super::source::{File, Item};
 use crate::error::{Error, Result};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The number of files that are uploaded at the same time, which hides the latency of a bucket.
-const UPLOADS_MAX: usize = 8;
+pub(super) const UPLOADS_MAX: usize = 8;
 
 /// Uploads the files of these items. Files that are already in the store are not copied.
 pub async fn upload_files(queue: &Queue, store: Option<&Blobs>, items: &mut [Item]) -> Result<()> {
@@ -58,6 +59,10 @@ pub(crate) fn upload_failure(error: QueueError) -> Error {
 }
 
 async fn upload(queue: &Queue, store: &Blobs, file: &mut File) -> Result<()> {
+    if file.members.is_some() {
+        file.blob = Some(Box::pin(directory::hash_and_store(queue, file)).await?);
+        return Ok(());
+    }
     let blob = match name_in_store(store, &file.path)? {
         Some(uri) => Blob {
             uri,
@@ -83,7 +88,7 @@ mod tests {
             file: Some(File {
                 path: path.to_owned(),
                 size: 4,
-                blob: None,
+                ..File::default()
             }),
         }
     }

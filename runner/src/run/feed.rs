@@ -4,14 +4,15 @@ use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::hashes::{HashCache, changed, unstored_name};
 use crate::inputs::content::Content;
+use crate::inputs::directory::{self, Stored};
 use crate::inputs::upload::{name_in_store, require_store, upload_failure};
 use futures::future::try_join_all;
 use quorate_core::error::Hint;
 use quorate_core::retry::{Backoff, lacks_room};
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::{Blob, Blobs};
-use quorate_work_queue::internal::OWN;
-use quorate_work_queue::pipelines::{Item, Run, RunView};
+use quorate_work_queue::internal::{MemberName, OWN};
+use quorate_work_queue::pipelines::{Run, RunView};
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -53,8 +54,7 @@ impl Feeder<'_> {
         hashes: &HashCache,
         needs_copy: impl Fn(&Blob) -> bool,
     ) -> Result<()> {
-        let total = content.items.len();
-        for range in self.missing(total) {
+        for range in self.missing(content.items.len()) {
             let unstored = self
                 .find_copies(&mut content, range.clone(), hashes, &needs_copy)
                 .await;
@@ -62,13 +62,13 @@ impl Feeder<'_> {
             let mut first = range.start;
             for (number, indexes) in unstored.chunks(FILES_AT_ONCE).enumerate() {
                 if number > 0 {
-                    self.send(first, &content.items[first..indexes[0]], total)
+                    self.send(&mut content, first..indexes[0], &unstored, hashes)
                         .await?;
                     first = indexes[0];
                 }
                 self.upload(&mut content, indexes, hashes).await?;
             }
-            self.send(first, &content.items[first..range.end], total)
+            self.send(&mut content, first..range.end, &unstored, hashes)
                 .await?;
         }
         Ok(())
@@ -82,14 +82,15 @@ impl Feeder<'_> {
         is_read: impl Fn(&Blob) -> bool,
     ) -> Result<()> {
         let total = content.items.len();
+        // Nothing is copied, so no hash is needed.
+        let hashes = &HashCache::default();
         for range in self.missing(total) {
             self.name_unstored(&mut content, range.clone()).await?;
             let mut first = range.start;
             let mut bytes = 0;
             for index in range.clone() {
                 if bytes >= pace.bytes {
-                    self.send(first, &content.items[first..index], total)
-                        .await?;
+                    self.send(&mut content, first..index, &[], hashes).await?;
                     self.wait_for_stages(pace).await?;
                     (first, bytes) = (index, 0);
                 }
@@ -99,7 +100,7 @@ impl Feeder<'_> {
                     .map(|file| file.size)
                     .sum::<u64>();
             }
-            self.send(first, &content.items[first..range.end], total)
+            self.send(&mut content, first..range.end, &[], hashes)
                 .await?;
             if range.end < total {
                 self.wait_for_stages(pace).await?;
@@ -118,14 +119,14 @@ impl Feeder<'_> {
         }
     }
 
-    /// Gives the files of these items the names of inputs without a copy.
+    /// Gives the single files of these items the names of inputs without a copy.
     async fn name_unstored(&self, content: &mut Content, range: Range<usize>) -> Result<()> {
         let folder = format!("{OWN}{}", self.queue.blob_store().await?.cluster_id);
-        for file in content.items[range]
-            .iter_mut()
-            .flat_map(|item| &mut item.inputs)
-        {
-            file.uri = unstored_name(&folder, file);
+        for (index, input) in content.files.range(range) {
+            if input.members.is_none() {
+                let file = &mut content.items[*index].inputs[0];
+                file.uri = unstored_name(&folder, file);
+            }
         }
         Ok(())
     }
@@ -159,31 +160,44 @@ impl Feeder<'_> {
             return Ok(Vec::new());
         }
 
+        let (singles, directories): (Vec<_>, Vec<_>) = content
+            .files
+            .range(range)
+            .partition(|(_, input)| input.members.is_none());
         let mut copies = Vec::new();
-        for (index, (path, _)) in content.files.range(range.clone()) {
+        for (index, input) in &singles {
+            // The copy for a directory has not the name of its file.
+            let copy = hashes.copy_of(&input.path);
+            let copy = copy.filter(|uri| MemberName::parse(uri).is_none());
             copies.push(Blob {
-                uri: hashes.copy_of(path).unwrap_or_default(),
-                ..content.items[*index].inputs[0].clone()
+                uri: copy.unwrap_or_default(),
+                ..content.items[**index].inputs[0].clone()
             });
         }
         let queue = self.queue.clone().blobs(store.clone());
         let reusable = queue.reusable_copies(&copies).await?;
         let mut unstored = Vec::new();
-        let files = content.files.range(range).zip(copies).zip(reusable);
-        for (((index, (path, _)), copy), is_reusable) in files {
+        for (((index, input), copy), is_reusable) in singles.into_iter().zip(copies).zip(reusable) {
             let file = &mut content.items[*index].inputs[0];
             if is_reusable {
                 *file = copy;
-            } else if let Some(name) = name_in_store(store, path)? {
+            } else if let Some(name) = name_in_store(store, &input.path)? {
                 file.uri = name;
             } else if needs_copy(file) {
                 unstored.push(*index);
             }
         }
+        for (index, _) in directories {
+            // A job reads all files of its directory, or none.
+            if content.items[*index].inputs.iter().all(&needs_copy) {
+                unstored.push(*index);
+            }
+        }
+        unstored.sort_unstable();
         Ok(unstored)
     }
 
-    /// Uploads the files of these items at the same time.
+    /// Uploads the single files of these items at the same time.
     async fn upload(
         &self,
         content: &mut Content,
@@ -191,22 +205,57 @@ impl Feeder<'_> {
         hashes: &HashCache,
     ) -> Result<()> {
         let queue = self.queue.clone().blobs(require_store(self.store)?.clone());
+        let mut indexes = indexes.to_vec();
+        indexes.retain(|index| content.files[index].members.is_none());
         let mut uploads = Vec::new();
-        for index in indexes {
-            let (path, _) = &content.files[index];
+        for index in &indexes {
+            let path = &content.files[index].path;
             let item = &content.items[*index];
             uploads.push(queue.upload_hashed(path, &item.inputs[0], hashes.checksum_of(path)));
         }
         let copies = try_join_all(uploads).await.map_err(upload_failure);
         let copies: Vec<Option<Blob>> = copies.map_err(|error| self.incomplete(error))?;
         for (index, copy) in indexes.iter().zip(copies) {
-            let (path, _) = &content.files[index];
+            let path = &content.files[index].path;
             let Some(copy) = copy else {
                 hashes.forget(path);
                 return Err(self.abandon(path).await);
             };
             hashes.set_copy(path, &copy);
             content.items[*index].inputs = vec![copy];
+        }
+        Ok(())
+    }
+
+    /// Replaces the files of each directory among these items by their list. It uploads the files of the `unstored` items.
+    async fn store_directories(
+        &self,
+        content: &mut Content,
+        range: Range<usize>,
+        unstored: &[usize],
+        hashes: &HashCache,
+    ) -> Result<()> {
+        let mut directories: Vec<_> = content.files.range(range).collect();
+        directories.retain(|(_, input)| input.members.is_some());
+        if directories.is_empty() {
+            return Ok(());
+        }
+        let queue = self.queue.clone().blobs(require_store(self.store)?.clone());
+        for group in directories.chunks(FILES_AT_ONCE) {
+            let mut uploads = Vec::new();
+            for (index, input) in group {
+                let files = std::mem::take(&mut content.items[**index].inputs);
+                let hashes = unstored.binary_search(index).is_ok().then_some(hashes);
+                uploads.push(directory::store(&queue, input, files, hashes));
+            }
+            let stored = try_join_all(uploads).await;
+            let stored = stored.map_err(|error| self.incomplete(error))?;
+            for ((index, _), stored) in group.iter().zip(stored) {
+                match stored {
+                    Stored::List(list) => content.items[**index].inputs = vec![list],
+                    Stored::Changed(path) => return Err(self.abandon(&path).await),
+                }
+            }
         }
         Ok(())
     }
@@ -220,10 +269,18 @@ impl Feeder<'_> {
         error.with_hint(Hint::new(format!("run {} is cancelled", self.view.id)))
     }
 
-    /// Adds some of `total` items, and waits while the first queue or a disk is full.
-    async fn send(&self, first: usize, items: &[Item], total: usize) -> Result<()> {
-        let close = first + items.len() == total;
-        let first = u32::try_from(first).map_err(Error::usage)?;
+    /// Adds some items with their directories, and waits while the first queue or a disk is full.
+    async fn send(
+        &self,
+        content: &mut Content,
+        range: Range<usize>,
+        unstored: &[usize],
+        hashes: &HashCache,
+    ) -> Result<()> {
+        Box::pin(self.store_directories(content, range.clone(), unstored, hashes)).await?;
+        let close = range.end == content.items.len();
+        let first = u32::try_from(range.start).map_err(Error::usage)?;
+        let items = &content.items[range];
         let mut backoff = Backoff::default();
         let mut is_noted = false;
         loop {

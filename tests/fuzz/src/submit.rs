@@ -23,7 +23,7 @@ pub(super) fn fill(input: &[u8]) -> String {
         file: Some(File {
             path: text.into(),
             size: 9,
-            blob: None,
+            ..File::default()
         }),
     };
     let filled = Template::parse(template).and_then(|template| template.fill(&item));

@@ -25,7 +25,7 @@ fn a_dead_job_of_a_later_stage_names_its_input_everywhere() {
 
     let _worker = bench.work(&[]);
     let (input, file) = ("in/2026/day.csv", &bench.file);
-    let (_, log) = bench.ends(1, &["pipeline", "watch", "p", "--exit-when-held"]);
+    let (_, log) = bench.ends(1, &["pipeline", "watch", "p"]);
     assert!(
         log.contains(input) && log.contains("only dead jobs"),
         "{log}"
@@ -123,9 +123,17 @@ fn the_run_of_a_watched_file_names_it() {
     until("the run starts", || {
         watcher.log_tail().contains("started a run")
     });
-    let jobs: Value = bench.dev.json(&["jobs", "list", "p--a"]);
+    let mut jobs: Value = bench.dev.json(&["jobs", "list", "p--a"]);
+    let labels = &mut jobs["items"][0]["labels"];
+    assert!(
+        labels
+            .as_object_mut()
+            .unwrap()
+            .remove("quorate.input_time")
+            .is_some()
+    );
     assert_eq!(
-        jobs["items"][0]["labels"],
+        *labels,
         json!({"quorate.input": "inbox/sub/x", "quorate.input_root": "inbox"})
     );
 }

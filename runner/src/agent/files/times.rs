@@ -1,76 +1,63 @@
-//! The modification times of input files. Programs such as gzip and tar copy them into their results, so the key of a cached job
-//! must determine them.
+//! The modification times of the files that a job receives.
+//!
+//! An input file has its real time. A file that an earlier job has written counts as new, as in a shell script. With the time of its
+//! input, a tool such as rsync would miss a new content of the same size.
 
 use super::io_failure;
 use crate::agent::workdir::INPUT;
 use crate::input_time;
-use quorate_work_queue::internal::{Dir, blocking, modified};
+use quorate_work_queue::internal::{Dir, MemberName, OWN, blocking, modified};
 use quorate_work_queue::machine::{Blob, Failure, Item, Stage};
 use rustix::fs::FileType;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The earliest time that follows from a content, which is the start of 1981. Zip and FAT cannot store one before 1980.
-const FIRST: Duration = Duration::from_secs(347_155_200);
-/// The number of such times. They are two seconds apart, which is the resolution of zip and FAT, and so end in January 2000.
-const TIMES: u64 = 300_000_000;
-
-/// The times that the input files of a stage have.
+/// The times that the files of a stage have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InputTimes {
-    /// The time at which the worker has fetched them.
-    AsFetched,
-    /// A time that follows from the content. A constant would let a tool that compares sizes and times miss a change.
-    OfContent,
-    /// The time of the run's input file from which the item comes.
+    /// Each file has its own time, which is not in the key of the job.
+    Real,
+    /// The files of earlier jobs have the time of the input from which they come. That time is in the key.
     OfOrigin,
 }
 
-/// The time that the files of one item have.
+/// The time that the files of one item have. A file of a directory always has its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileTime {
     AsFetched,
-    OfContent,
-    Exactly(SystemTime),
+    /// It applies to the input file, but not to the files of earlier jobs.
+    OfInput(SystemTime),
+    OfAll(SystemTime),
 }
 
 impl InputTimes {
     pub(crate) fn of(stage: &Stage) -> Self {
         if stage.keep_times {
             Self::OfOrigin
-        } else if stage.cache == Some(true) {
-            Self::OfContent
         } else {
-            Self::AsFetched
+            Self::Real
         }
     }
 
     /// Returns the time for an item with these labels. Fails if the item comes from a file whose time is needed and unknown.
     pub(crate) fn for_item(self, labels: &[(Arc<str>, Arc<str>)]) -> Result<FileTime, Failure> {
         let label = |key: &str| labels.iter().find(|(name, _)| **name == *key);
-        match (self, label(Item::INPUT_TIME)) {
-            (Self::AsFetched, _) => Ok(FileTime::AsFetched),
-            (Self::OfContent, _) => Ok(FileTime::OfContent),
+        let time = label(Item::INPUT_TIME).and_then(|(_, text)| input_time::parse(text));
+        match (self, time) {
+            (Self::Real, Some(time)) => Ok(FileTime::OfInput(time)),
+            (Self::OfOrigin, Some(time)) => Ok(FileTime::OfAll(time)),
+            (Self::OfOrigin, None) if label(Item::INPUT).is_some() => Err(Failure::dead(format!(
+                "the stage has keep_times, but the item has no valid label {}; start the run with `quorate pipeline run`",
+                Item::INPUT_TIME
+            ))),
             // The item comes from a payload, or from several files.
-            (Self::OfOrigin, None) if label(Item::INPUT).is_none() => Ok(FileTime::OfContent),
-            (Self::OfOrigin, time) => {
-                let time = time.and_then(|(_, text)| input_time::parse(text));
-                time.map(FileTime::Exactly).ok_or_else(|| {
-                    Failure::dead(format!(
-                        "the stage has keep_times, but the item has no valid label {}; start the run with `quorate pipeline run`",
-                        Item::INPUT_TIME
-                    ))
-                })
-            }
+            (_, None) => Ok(FileTime::AsFetched),
         }
     }
 
     /// Gives each input directory of an attempt the time of its newest file. Call it when all files are there.
     pub(crate) async fn set_for_directories(self, attempt: &Dir) -> Result<(), Failure> {
-        if self == Self::AsFetched {
-            return Ok(());
-        }
         let attempt = attempt.clone();
         let set = blocking(move || set_to_newest(&attempt, INPUT)).await;
         set.map(drop).map_err(io_failure(INPUT))
@@ -85,44 +72,50 @@ impl FileTime {
         paths: &[String],
         dir: &Dir,
     ) -> Result<(), Failure> {
-        let times: Vec<SystemTime> = match self {
-            _ if files.is_empty() => return Ok(()),
-            Self::AsFetched => return Ok(()),
-            Self::OfContent => files.iter().map(time_of_content).collect(),
-            Self::Exactly(time) => vec![time; files.len()],
-        };
+        let times = files.iter().zip(paths);
+        let times = times.filter_map(|(file, path)| Some((self.of(file)?, path.clone())));
+        let times: Vec<(SystemTime, String)> = times.collect();
+        if times.is_empty() {
+            return Ok(());
+        }
         let dir = dir.clone();
-        let paths = paths.to_vec();
         let set = blocking(move || {
-            let mut files = paths.iter().zip(times);
-            files.try_for_each(|(path, time)| dir.set_file_modified(path, time))
+            let mut times = times.iter();
+            times.try_for_each(|(time, path)| dir.set_file_modified(path, *time))
         });
         set.await.map_err(io_failure(INPUT))
     }
-}
 
-/// Cached results contain this time, so the formula must not change. A file without a hash is in no key.
-fn time_of_content(file: &Blob) -> SystemTime {
-    let digits = file.sha256.get(..16).unwrap_or_default();
-    let number = u64::from_str_radix(digits, 16).unwrap_or(file.size);
-    UNIX_EPOCH + FIRST + Duration::from_secs(number % TIMES * 2)
+    fn of(self, file: &Blob) -> Option<SystemTime> {
+        if let Some(member) = MemberName::parse(&file.uri) {
+            return input_time::parse(member.time_and_path()?.0);
+        }
+        let own = file.uri.strip_prefix(OWN).unwrap_or_default();
+        let is_output = own.split('/').nth(1) == Some("jobs");
+        match self {
+            Self::OfInput(time) if !is_output => Some(time),
+            Self::OfAll(time) => Some(time),
+            Self::OfInput(_) | Self::AsFetched => None,
+        }
+    }
 }
 
 /// Gives a directory and those below it the time of their newest file, and returns that time. The length of a path limits the depth.
-fn set_to_newest(attempt: &Dir, path: &str) -> io::Result<SystemTime> {
+fn set_to_newest(attempt: &Dir, path: &str) -> io::Result<Option<SystemTime>> {
     let entries = attempt.dir(path)?.entries(usize::MAX)?;
     let mut newest = None;
     for entry in entries {
         let time = if entry.is(FileType::Directory) {
             let name = String::from_utf8_lossy(&entry.name);
-            Some(set_to_newest(attempt, &format!("{path}/{name}"))?)
+            set_to_newest(attempt, &format!("{path}/{name}"))?
         } else {
             system_time(modified(&entry.stat))
         };
         newest = newest.max(time);
     }
-    let newest = newest.unwrap_or(UNIX_EPOCH + FIRST);
-    attempt.dir(path)?.set_modified(newest)?;
+    if let Some(newest) = newest {
+        attempt.dir(path)?.set_modified(newest)?;
+    }
     Ok(newest)
 }
 
@@ -141,29 +134,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_content_is_an_even_second_from_1981_to_2000() {
-        for (sha256, seconds) in [
-            ("0000000000000000ff", 347_155_200),
-            ("0000000000000001ff", 347_155_202),
-            ("0000000011e1a2ffff", 947_155_198),
-            ("0000000011e1a300ff", 347_155_200),
-        ] {
-            let file = Blob {
-                uri: "".into(),
-                sha256: sha256.into(),
-                size: 9,
-            };
-            let expected = UNIX_EPOCH + Duration::from_secs(seconds);
-            assert_eq!(time_of_content(&file), expected, "{sha256}");
-        }
-    }
-
-    #[test]
     fn an_item_from_a_file_needs_its_time_only_if_the_stage_keeps_it() {
         let from_file = [(Item::INPUT.into(), "a".into())];
-        let of_content = Ok(FileTime::OfContent);
-        assert_eq!(InputTimes::OfContent.for_item(&from_file), of_content);
-        assert_eq!(InputTimes::OfOrigin.for_item(&[]), of_content);
+        let as_fetched = Ok(FileTime::AsFetched);
+        assert_eq!(InputTimes::Real.for_item(&from_file), as_fetched);
+        assert_eq!(InputTimes::OfOrigin.for_item(&[]), as_fetched);
         let failure = InputTimes::OfOrigin.for_item(&from_file).unwrap_err();
         assert!(!failure.retry, "{failure:?}");
     }
