@@ -1,36 +1,26 @@
-//! Warns of results that are probably not what the author of the pipeline expects.
+//! Reports results without content, and files in the directory that only look like results.
 
-use crate::agent::{ResultItem, is_flattened};
+use super::RunResults;
 use crate::event::Events;
 use quorate_core::text::count;
-use quorate_work_queue::files::Blob;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The limit on the entries that the search for other results reads. The directory can be a whole disk.
 const SEARCHED_MAX: usize = 10_000;
 
-/// Warns of empty results, and of files that lose their directories. `files` are those of each item.
-pub(super) fn of_results(items: &[ResultItem], files: &[Vec<Blob>], events: &Events) {
-    let mut empty = BTreeMap::<_, u64>::new();
-    let mut flattened = BTreeSet::new();
-    for (result, files) in items.iter().zip(files) {
+/// Counts the jobs that have succeeded without a result, such as those that only upload.
+pub(super) fn of_results(run: &RunResults, events: &Events) {
+    let mut empty = BTreeMap::<_, usize>::new();
+    for (result, files) in run.items.iter().zip(&run.files) {
         if files.is_empty() && result.item.payload.is_empty() {
             *empty.entry(&result.stage).or_default() += 1;
         }
-        if files.iter().any(is_flattened) {
-            flattened.insert(&result.stage);
-        }
     }
-    for (stage, results) in empty {
-        let results = count(results, "result");
-        events.warn(format!(
-            "there is nothing to copy for {results} of stage {stage}; only the files that a command writes to WORK_OUTPUT_DIR are kept"
-        ));
-    }
-    for stage in flattened {
-        events.warn(format!(
-            "the directories in the results of stage {stage} are flattened, because the stored pipeline has no edition; store it from a file, or set its edition to 2"
+    for (stage, jobs) in empty {
+        let jobs = count(jobs as u64, "job");
+        events.notice(format!(
+            "{jobs} of stage {stage} wrote nothing to WORK_OUTPUT_DIR"
         ));
     }
 }

@@ -1,4 +1,5 @@
-//! Bounds the state of a large local run. Its results move to their directory while it runs, and its inputs enter in portions.
+//! Looks at the results of a run in progress. It reports those that need the same path, and bounds the state of a large local run:
+//! its results move to their directory while it runs, and its inputs enter in portions.
 
 use super::StartedRun;
 use super::feed::Pace;
@@ -26,7 +27,7 @@ impl StartedRun<'_> {
             .spec
             .cache_max_bytes
             .filter(|_| self.validated.delivery.is_some())?;
-        let bytes: u64 = content.files.values().map(|(_, size)| size).sum();
+        let bytes: u64 = content.files.values().map(|file| file.size).sum();
         let has_later_jobs = self
             .spec
             .stages
@@ -39,6 +40,19 @@ impl StartedRun<'_> {
     }
 
     pub(super) async fn spill_continuously(&self) -> Infallible {
+        futures::future::join(self.spill(), self.report_collisions())
+            .await
+            .0
+    }
+
+    async fn report_collisions(&self) {
+        if let Some(delivery) = &self.validated.delivery {
+            let events = &self.validated.request.events;
+            Box::pin(delivery.report_collision(self.runner, &self.run, events)).await;
+        }
+    }
+
+    async fn spill(&self) -> Infallible {
         let delivery = self.validated.delivery.as_ref();
         let (Some(host), Some(delivery), Some(max)) =
             (&self.runner.host, delivery, self.spec.cache_max_bytes)

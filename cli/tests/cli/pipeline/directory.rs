@@ -71,7 +71,11 @@ fn later_runs_keep_the_root_and_the_results_of_deleted_inputs() {
 
 #[test]
 fn payloads_get_distinct_names() {
-    let project = Project::new(&[stage("a", "map", &[], r#"seq 2 >> "$WORK_EMIT_FILE""#)]);
+    let project = Project::new(&[with(
+        stage("a", "map", &[], r#"seq 2 >> "$WORK_EMIT_FILE""#),
+        "emits",
+        json!(true),
+    )]);
     project.write("f", "f");
     says(
         &project,
@@ -85,7 +89,7 @@ fn payloads_get_distinct_names() {
 }
 
 #[test]
-fn an_empty_result_and_the_files_of_unknown_runs_get_a_warning() {
+fn an_empty_result_and_the_files_of_unknown_runs_are_reported() {
     let script = r#"test $n = 1 || { mkdir "$out/d"; echo > "$out/d/x"; }"#;
     let project = Project::new(&[stage("a", "map", &[], script)]);
     project.write("out/000007-x", "old");

@@ -202,15 +202,18 @@ fn a_run_whose_results_exceed_the_cache_continues() {
     assert_eq!(project.run(0, dates, &[]).calls, json!([]));
 }
 
-/// Since 0.1.3, the record names the stage and the parameters of each file. Without these, only `--prune` would remove it.
+/// The record of 0.1.3 lacks the variables of a result, so only `--prune` removes one.
 #[test]
-fn a_stage_replaces_the_recorded_results_of_the_same_parameters() {
+fn a_recorded_result_with_a_former_name_stays_until_it_is_pruned() {
     let project = Project::with_small_cache();
     let renamed = project.read("dates.toml").replace("STEM.$", "STEM.new.$");
     fs::write(project.path("dates.toml"), renamed).unwrap();
 
-    let effects = project.run(0, &project.recorded["dates"], &[]);
-    effects.assert_reports("out: 3 files written, 2 removed\n");
+    let dates = &project.recorded["dates"];
+    let effects = project.run(0, dates, &[]);
+    effects.assert_reports("out: 3 files written, 2 old and kept\n");
     assert_eq!(project.read("out/one.new.txt"), "ONE 2015-06-01\n");
+    let effects = project.run(0, dates, &["--prune"]);
+    effects.assert_reports("3 unchanged, 2 removed\n");
     assert!(!project.path("out/one.txt").exists());
 }

@@ -2,9 +2,9 @@
 
 use super::names::{self, Origin};
 use super::owner::{Chosen, Owner, choose_by_run};
-use super::record::{Record, Source};
+use super::record::{Payload, Record, Source};
 use super::root::{Root, absolute};
-use super::scope::Scope;
+use super::scope::{Scope, Work};
 use super::{Directory, mounts};
 use crate::agent::ResultItem;
 use crate::error::{Error, Result};
@@ -12,7 +12,6 @@ use crate::hashes::key;
 use crate::inputs::paths::common_dir;
 use crate::results::{Prune, RunResults};
 use quorate_work_queue::pipelines::{Item, PipelineSpec};
-use quorate_work_queue::queues::Name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -170,29 +169,44 @@ impl Directory<'_> {
         run: &RunResults,
     ) -> Result<(Scope, Vec<Origin>)> {
         let mut scope = self.scope_of_inputs(record, &run.items)?;
+        scope.completeness = run.completeness;
+        scope.params = params_hash(&run.spec, &run.params);
+        scope.options = self.inputs.and_then(|inputs| inputs.options.clone());
+        scope.run_ms = run.requested_ms;
         let combined = names::combined_stages(&run.spec);
         let mut origins = Vec::new();
         for (result, files) in run.items.iter().zip(&run.files) {
-            let origin = match (&scope.root, result.item.label(Item::INPUT)) {
-                _ if combined.contains(&result.stage) => Origin::All,
-                (Some(root), Some(label)) => Origin::File(root.name_of(Path::new(label))?),
-                _ => Origin::Payload,
+            let origin = if combined.contains(&result.stage) {
+                Origin::All
+            } else {
+                self.origin(result, scope.root.as_ref(), run.fingerprint)?
             };
-            let place = (origin.input().to_owned(), result.stage.clone());
             if !result.is_known || !files.is_empty() || !result.item.payload.is_empty() {
-                scope.renewed.insert(place.clone());
+                let maker = origin.maker(&result.stage, &scope);
+                scope.renewed.insert(Work::of(origin.input(), &maker));
             }
-            scope.reached.insert(place);
             origins.push(origin);
         }
-        if scope.sources.is_empty() || origins.contains(&Origin::Payload) {
+        let is_payload = |origin: &Origin| matches!(origin, Origin::Payload(_));
+        if scope.sources.is_empty() || origins.iter().any(is_payload) {
             scope.sources.insert(Source::Run(run.fingerprint));
         }
-        scope.completeness = run.completeness;
-        scope.params = params_hash(&run.spec, &run.params);
-        scope.run_ms = run.requested_ms;
-        scope.filtered = filtered_stages(&run.spec, &run.silent_stages);
         Ok((scope, origins))
+    }
+
+    /// Returns the input of a result that comes from one, in the run with this fingerprint.
+    fn origin(&self, result: &ResultItem, root: Option<&Root>, run: u64) -> Result<Origin> {
+        let Some((root, label)) = root.zip(result.item.label(Item::INPUT)) else {
+            let known = self.inputs.zip(result.input);
+            let hash = known.and_then(|(inputs, index)| inputs.payloads.get(&index).cloned());
+            return Ok(Origin::Payload(Payload { hash, run }));
+        };
+        let name = root.name_of(Path::new(label))?;
+        if label.ends_with('/') {
+            Ok(Origin::Directory(name))
+        } else {
+            Ok(Origin::File(name))
+        }
     }
 }
 
@@ -209,19 +223,4 @@ fn params_hash(spec: &PipelineSpec, overrides: &BTreeMap<String, String>) -> Str
         .collect();
     let parts: Vec<&[u8]> = values.into_iter().flatten().collect();
     key("params", &parts)
-}
-
-/// Returns the stages behind a filter or a splitter, unless their items can also end in a `silent` stage.
-fn filtered_stages(spec: &PipelineSpec, silent: &BTreeSet<Name>) -> BTreeSet<Name> {
-    let mut filtered = BTreeSet::new();
-    for (index, stage) in spec.stages.iter().enumerate() {
-        let before = spec.ancestors(index).into_iter().chain([index]);
-        let way: Vec<_> = before.map(|index| &spec.stages[index]).collect();
-        if way.iter().any(|stage| stage.kind.filters_or_routes())
-            && !way.iter().any(|stage| silent.contains(&stage.name))
-        {
-            filtered.insert(stage.name.clone());
-        }
-    }
-    filtered
 }

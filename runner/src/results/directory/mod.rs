@@ -115,7 +115,7 @@ impl Directory<'_> {
         let (mut scope, origins) = self.scope(&mut record, run)?;
         scope.completeness = Completeness::Unfinished;
         let mut wanted = names::wanted(run, &origins, &scope);
-        wanted.retain(|file| file.input != NO_INPUT && matches!(file.content, Content::File(_)));
+        wanted.retain(|file| file.input != NO_INPUT && !file.content.is_value());
         for file in &wanted {
             let mut claims = record.files.get(&file.path).into_iter().flatten();
             if !claims
@@ -128,6 +128,20 @@ impl Directory<'_> {
         self.write(&record, &scope, wanted, run.store.as_ref())
             .await
             .map(drop)
+    }
+
+    /// Returns why two results of a run in progress cannot both be written, if there are such.
+    pub(super) fn collision(&self, run: &RunResults) -> Result<Option<String>> {
+        let mut record = self.read_record(Some(run))?;
+        let (scope, origins) = self.scope(&mut record, run)?;
+        let mut wanted = names::wanted(run, &origins, &scope);
+        // The name of a payload depends on later results.
+        wanted.retain(|file| !file.content.is_value());
+        for file in &mut wanted {
+            file.sha256 = known_hash(file.content).unwrap_or_default();
+        }
+        let first = plan::collisions(&wanted).into_iter().next();
+        Ok(first.map(|(_, reason)| reason))
     }
 
     /// Returns the files that an update with these predicted results would remove. It changes nothing.

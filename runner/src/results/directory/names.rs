@@ -1,6 +1,6 @@
 //! Chooses the path of each file and payload among the results of a run.
 
-use super::record::{Maker, NO_INPUT};
+use super::record::{Maker, NO_INPUT, Payload};
 use super::scope::Scope;
 use crate::agent::ResultItem;
 use crate::results::RunResults;
@@ -28,8 +28,10 @@ pub(super) struct ResultFile<'a> {
 pub(super) enum Origin {
     /// The file with this path below the root.
     File(String),
-    /// An input that is not a file.
-    Payload,
+    /// The directory with this path below the root.
+    Directory(String),
+    /// Any other input.
+    Payload(Payload),
     /// All inputs of the run.
     All,
 }
@@ -38,8 +40,22 @@ impl Origin {
     /// Returns the input that the claims on its files have.
     pub(super) fn input(&self) -> &str {
         match self {
-            Self::File(name) => name,
-            Self::Payload | Self::All => NO_INPUT,
+            Self::File(name) | Self::Directory(name) => name,
+            Self::Payload(_) | Self::All => NO_INPUT,
+        }
+    }
+
+    /// Returns the maker of the files that a stage has written for it.
+    pub(super) fn maker(&self, stage: &Name, scope: &Scope) -> Maker {
+        Maker {
+            stage: stage.clone(),
+            params: scope.params.clone(),
+            run_ms: scope.run_ms,
+            options: scope.options.clone(),
+            payload: match self {
+                Self::Payload(payload) => Some(payload.clone()),
+                _ => None,
+            },
         }
     }
 }
@@ -68,13 +84,17 @@ pub(super) fn wanted<'a>(
     {
         let suffix = payload_name(item);
         let whole = (suffix.to_owned(), &item.payload[..]);
-        let (input, (name, payload), prefix) = match origin {
-            Origin::File(input) => (input.as_str(), payload_of(item, files, suffix), None),
-            Origin::Payload => (NO_INPUT, whole, Some(index)),
-            Origin::All if files.is_empty() => (NO_INPUT, whole, None),
-            Origin::All => (NO_INPUT, payload_of(item, files, suffix), None),
+        let has_only_payload = files.iter().all(|file| Content::File(file).is_value());
+        let ((name, payload), prefix) = match origin {
+            Origin::Payload(_) => (whole, Some(index)),
+            Origin::Directory(_) | Origin::All if has_only_payload => (whole, None),
+            _ => (payload_of(item, files, suffix), None),
         };
-        let dir = &input[..start_of_name(input)];
+        let input = origin.input();
+        let dir = match origin {
+            Origin::Directory(name) => format!("{name}/"),
+            _ => input[..start_of_name(input)].to_owned(),
+        };
         let named = download::named((&name, payload), files, prefix);
         wanted.extend(named.map(|(name, content)| ResultFile {
             path: format!("{dir}{name}"),
@@ -82,11 +102,7 @@ pub(super) fn wanted<'a>(
             index,
             content,
             sha256: String::new(),
-            maker: Maker {
-                stage: stage.clone(),
-                params: scope.params.clone(),
-                run_ms: scope.run_ms,
-            },
+            maker: origin.maker(stage, scope),
         }));
     }
     number_payloads(&mut wanted);
@@ -118,7 +134,7 @@ fn number_payloads(wanted: &mut [ResultFile<'_>]) {
     let mut groups = BTreeMap::<_, Vec<&mut String>>::new();
     for file in wanted
         .iter_mut()
-        .filter(|it| matches!(it.content, Content::Result(_)))
+        .filter(|file| file.content.is_value())
     {
         groups
             .entry((file.input, file.path.clone()))

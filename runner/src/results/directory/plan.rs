@@ -59,7 +59,40 @@ fn describe(input: &str) -> &str {
     }
 }
 
+/// Returns the paths of each two results that cannot both be written, with the reason and the remedy.
+pub(super) fn collisions<'a>(wanted: &'a [ResultFile<'a>]) -> Vec<([&'a str; 2], String)> {
+    let by_path = by_path(wanted);
+    let mut collisions = Vec::new();
+    for file in wanted {
+        let paths = parents(&file.path).chain([file.path.as_str()]);
+        for other in paths.filter_map(|path| by_path.get(path).copied()) {
+            if (&other.path, other.input, &other.sha256) != (&file.path, file.input, &file.sha256) {
+                let reason = format!(
+                    "a result of {} and one of {} both need {}; give them different names, for example with $WORK_ORIGIN_STEM",
+                    describe(file.input),
+                    describe(other.input),
+                    other.path
+                );
+                collisions.push(([file.path.as_str(), other.path.as_str()], reason));
+            }
+        }
+    }
+    collisions
+}
+
+/// Returns one result for each path.
+fn by_path<'a>(wanted: &'a [ResultFile<'a>]) -> BTreeMap<&'a str, &'a ResultFile<'a>> {
+    wanted.iter().map(|file| (file.path.as_str(), file)).collect()
+}
+
 impl ResultFile<'_> {
+    /// Whether a claim has the same input. One of version 0.1.3 does not know its payload, and matches any.
+    fn has_input_of(&self, claim: &Claim) -> bool {
+        let own = self.maker.payload.as_ref();
+        let is_same = |payload| own.is_some_and(|own| own.is_same_as(payload));
+        self.input == claim.input && claim.payload().is_none_or(is_same)
+    }
+
     pub(super) fn claim(&self, stamp: Option<Stamp>) -> Claim {
         Claim {
             input: self.input.to_owned(),
@@ -74,7 +107,10 @@ impl ResultFile<'_> {
 impl<'a> FilesOnDisk<'a> {
     pub(super) fn plan(&self) -> Plan<'a> {
         let mut plan = Plan::default();
-        let wanted = self.by_path(&mut plan);
+        for (paths, reason) in collisions(self.wanted) {
+            plan.blocked.extend(paths.map(|path| (path, reason.clone())));
+        }
+        let wanted = by_path(self.wanted);
         for (&path, &file) in &wanted {
             if !plan.blocked.contains_key(path)
                 && let Err(reason) = self.plan_result(file, &mut plan)
@@ -142,29 +178,6 @@ impl<'a> FilesOnDisk<'a> {
             .collect()
     }
 
-    /// Returns one result for each path, and blocks those that collide.
-    fn by_path(&self, plan: &mut Plan<'a>) -> BTreeMap<&'a str, &'a ResultFile<'a>> {
-        let by_path = BTreeMap::from_iter(self.wanted.iter().map(|it| (it.path.as_str(), it)));
-        for file in self.wanted {
-            let paths = parents(&file.path).chain([file.path.as_str()]);
-            for other in paths.filter_map(|path| by_path.get(path).copied()) {
-                if (&other.path, other.input, &other.sha256)
-                    != (&file.path, file.input, &file.sha256)
-                {
-                    let reason = format!(
-                        "a result of {} and one of {} both need {}; give them different names, for example with $WORK_ORIGIN_STEM",
-                        describe(file.input),
-                        describe(other.input),
-                        other.path
-                    );
-                    plan.blocked.insert(&file.path, reason.clone());
-                    plan.blocked.insert(&other.path, reason);
-                }
-            }
-        }
-        by_path
-    }
-
     fn plan_result(&self, file: &'a ResultFile<'a>, plan: &mut Plan<'a>) -> Result<(), String> {
         let path = file.path.as_str();
         if !is_allowed(path) {
@@ -192,7 +205,7 @@ impl<'a> FilesOnDisk<'a> {
                 clear.extend(below.map(|(path, _)| path.as_str()));
             }
             Found::Dir => return Err(format!("{path} is a directory; move it away")),
-            _ => self.check_disposable(path, Some(file.input))?,
+            _ => self.check_disposable(path, Some(file))?,
         }
         clear
             .iter()
@@ -202,8 +215,8 @@ impl<'a> FilesOnDisk<'a> {
         Ok(())
     }
 
-    /// Fails if a path has a file that may not be removed, or replaced by a result of `successor`.
-    fn check_disposable(&self, path: &str, successor: Option<&str>) -> Result<(), String> {
+    /// Fails if a path has a file that may not be removed, or replaced by `successor`.
+    fn check_disposable(&self, path: &str, successor: Option<&ResultFile<'_>>) -> Result<(), String> {
         match self.at(path) {
             Found::Unusable(reason) => return Err(reason.clone()),
             Found::File(_, None) => {
@@ -221,24 +234,21 @@ impl<'a> FilesOnDisk<'a> {
                 "{path} was not written by this pipeline; move it away or delete it"
             ));
         }
-        for claim in claims
-            .iter()
-            .filter(|claim| Some(claim.input.as_str()) != successor)
-        {
+        let is_replaced = |claim: &Claim| successor.is_some_and(|file| file.has_input_of(claim));
+        for claim in claims.iter().filter(|claim| !is_replaced(claim)) {
             let input = describe(&claim.input);
-            match self.fates.of(claim) {
-                Fate::Stays => {
-                    return Err(format!(
-                        "{path} is a result of {input}; move it away, or use --prune if that input is deleted"
-                    ));
+            let problem = match self.fates.of(claim) {
+                Fate::Removed => continue,
+                _ if claim.payload().is_some() => {
+                    "a result of another payload; name another directory with --to, or use --prune"
+                        .to_owned()
                 }
-                Fate::Old if successor.is_none() => {
-                    return Err(format!(
-                        "{path} is an old result of {input}; move it away, or use --prune"
-                    ));
-                }
-                Fate::Old | Fate::Removed => {}
-            }
+                Fate::Stays => format!(
+                    "a result of {input}; move it away, or use --prune if that input is deleted"
+                ),
+                Fate::Old => format!("an old result of {input}; move it away, or use --prune"),
+            };
+            return Err(format!("{path} is {problem}"));
         }
         Ok(())
     }

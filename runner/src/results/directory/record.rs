@@ -3,6 +3,7 @@
 use super::owner::Owner;
 use super::root::Root;
 use crate::error::{Error, Result};
+use crate::hashes::records::{self, PREFIX, SUFFIX};
 use crate::hashes::stamp::Stamp;
 use crate::results::download::{Content, Staging};
 use quorate_core::system::{sync_all, sync_dir};
@@ -11,7 +12,6 @@ use quorate_work_queue::queues::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 
 /// The version of the format.
@@ -80,6 +80,36 @@ pub(super) struct Maker {
     pub(super) params: String,
     /// When the last run that had this file was started or asked for again, by the clock of its cluster.
     pub(super) run_ms: u64,
+    /// See [`InputFiles::options`](crate::results::InputFiles). Version 0.1.3 has neither this field nor the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) options: Option<String>,
+    /// The input, if it is no file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) payload: Option<Payload>,
+}
+
+/// Identifies an input that is no file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Payload {
+    /// Known only to the command that has started the run.
+    pub(super) hash: Option<String>,
+    /// The fingerprint of the run.
+    pub(super) run: u64,
+}
+
+impl Payload {
+    pub(super) fn is_same_as(&self, other: &Self) -> bool {
+        match (&self.hash, &other.hash) {
+            (Some(own), Some(other)) => own == other,
+            _ => self.run == other.run,
+        }
+    }
+}
+
+impl Claim {
+    pub(super) fn payload(&self) -> Option<&Payload> {
+        self.maker.as_ref()?.payload.as_ref()
+    }
 }
 
 /// Whether a path stays below its directory, and is the only spelling of its file.
@@ -91,10 +121,6 @@ pub(super) fn is_plain(path: &str) -> bool {
 pub(super) fn is_allowed(path: &str) -> bool {
     is_plain(path) && !path.starts_with(".quorate-")
 }
-
-/// Begins the name of each record. The name of the pipeline follows, and `~NUMBER` for a further pipeline with that name.
-const PREFIX: &str = ".quorate-results-";
-const SUFFIX: &str = ".json";
 
 impl Record {
     /// Returns an empty record that is not stored yet, and has another path than all `others`.
@@ -119,20 +145,7 @@ impl Record {
 
     /// Returns the records of all pipelines with this name, in the order of their paths.
     pub(super) fn read_all(dir: &Path, pipeline: &Name) -> Result<Vec<Self>> {
-        let entries = match dir.read_dir() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(|error| Error::file(dir, error))?,
-        };
-        let mut paths = BTreeSet::new();
-        for entry in entries {
-            let name = entry.map_err(|error| Error::file(dir, error))?.file_name();
-            let stem = name
-                .to_str()
-                .and_then(|name| name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX));
-            if stem.and_then(|stem| stem.split('~').next()) == Some(pipeline.as_str()) {
-                paths.insert(dir.join(name));
-            }
-        }
+        let paths = records::find(dir, pipeline).map_err(|error| Error::file(dir, error))?;
         paths.into_iter().map(Self::read).collect()
     }
 

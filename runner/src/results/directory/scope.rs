@@ -1,7 +1,8 @@
 //! Decides what a run means for the results that the directory has already.
 
 use super::names::ResultFile;
-use super::record::{Claim, NO_INPUT, Record, Source};
+use super::plan::parents;
+use super::record::{Claim, Maker, NO_INPUT, Record, Source};
 use super::root::Root;
 use crate::results::Completeness;
 use quorate_work_queue::queues::Name;
@@ -13,21 +14,37 @@ pub(super) struct Scope {
     pub(super) root: Option<Root>,
     /// The inputs of the run.
     pub(super) sources: BTreeSet<Source>,
-    /// The inputs that `--exclude` leaves out. They count as deleted.
+    /// The files and directories that `--exclude` leaves out. They count as deleted.
     pub(super) excluded: BTreeSet<String>,
     pub(super) completeness: Completeness,
     pub(super) prunes: bool,
     /// See [`Maker`](super::record::Maker).
     pub(super) params: String,
+    pub(super) options: Option<String>,
     pub(super) run_ms: u64,
     /// The runs that the record had when the command began, or `None` if the command replaces the results of any run. A run that
     /// has arrived since is newer if it has a later time. The times alone would protect a result of a wrong clock forever.
     pub(super) earlier_runs: Option<BTreeSet<u64>>,
-    /// The inputs and stages that have a result, and those among them whose result has a file or may get one.
-    pub(super) reached: BTreeSet<(String, Name)>,
-    pub(super) renewed: BTreeSet<(String, Name)>,
-    /// The stages that an input can miss only because of a filter or a splitter.
-    pub(super) filtered: BTreeSet<Name>,
+    /// The work whose result has a file, or may get one.
+    pub(super) renewed: BTreeSet<Work>,
+}
+
+/// What one stage does for one input.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Work {
+    input: String,
+    payload: Option<String>,
+    stage: Name,
+}
+
+impl Work {
+    pub(super) fn of(input: &str, maker: &Maker) -> Self {
+        Self {
+            input: input.to_owned(),
+            payload: maker.payload.as_ref().and_then(|payload| payload.hash.clone()),
+            stage: maker.stage.clone(),
+        }
+    }
 }
 
 /// What may happen to a recorded file that the run does not have.
@@ -35,7 +52,7 @@ pub(super) struct Scope {
 pub(super) enum Fate {
     /// It is a result of another input, or of a newer run, or the run is incomplete.
     Stays,
-    /// It is an old result, which stays unless a new one needs its path.
+    /// It is an old result, which stays unless a new one of its input needs its path.
     Old,
     Removed,
 }
@@ -79,7 +96,7 @@ impl Scope {
     /// Whether the run has an input. For the results of a whole run, it must have all inputs of that run.
     fn covers(&self, record: &Record, input: &str, or_deleted: bool) -> bool {
         let is_absent = |source: &Source| match source {
-            Source::File(name) if self.excluded.contains(name) => true,
+            Source::File(name) if self.excludes(name) => true,
             Source::File(name) => self.root.as_ref().is_some_and(|root| root.is_absent(name)),
             Source::Run(_) => true,
         };
@@ -91,11 +108,14 @@ impl Scope {
         }
     }
 
+    fn excludes(&self, input: &str) -> bool {
+        let mut paths = parents(input).chain([input]);
+        paths.any(|path| self.excluded.contains(path))
+    }
+
     fn has_params_of(&self, claim: &Claim) -> bool {
-        claim
-            .maker
-            .as_ref()
-            .is_some_and(|maker| maker.params == self.params)
+        let maker = claim.maker.as_ref();
+        maker.is_some_and(|maker| maker.params == self.params && maker.options == self.options)
     }
 
     fn is_newer(&self, claim: &Claim) -> bool {
@@ -105,14 +125,12 @@ impl Scope {
         })
     }
 
-    /// Whether the stage of a claim has written other files for its input, or a filter has dropped that input.
+    /// Whether the stage of a claim has written other files for its input, and its parameters and options are known to be the same.
     fn supersedes(&self, claim: &Claim) -> bool {
-        let Some(maker) = claim.maker.as_ref().filter(|_| self.has_params_of(claim)) else {
-            return false;
-        };
-        let place = (claim.input.clone(), maker.stage.clone());
-        self.renewed.contains(&place)
-            || (self.filtered.contains(&maker.stage) && !self.reached.contains(&place))
+        let is_renewed = |maker: &Maker| self.renewed.contains(&Work::of(&claim.input, maker));
+        self.options.is_some()
+            && self.has_params_of(claim)
+            && claim.maker.as_ref().is_some_and(is_renewed)
     }
 }
 
@@ -123,7 +141,7 @@ impl Fates<'_> {
             Fate::Stays
         } else if scope.prunes {
             Fate::Removed
-        } else if !self.own.contains(claim.input.as_str()) {
+        } else if claim.payload().is_none() && !self.own.contains(claim.input.as_str()) {
             Fate::Stays
         } else if scope.supersedes(claim) {
             Fate::Removed

@@ -2,6 +2,7 @@
 
 use super::record::{Maker, Source};
 use super::root::Root;
+use super::scope::Work;
 use super::*;
 use quorate_work_queue::files::Blob;
 use std::fs;
@@ -17,8 +18,8 @@ enum Mode {
     SkippedAndPrune,
     OtherParams,
     OtherStage,
-    /// An input without a result has reached no filter.
-    Unfiltered,
+    OtherOptions,
+    UnknownOptions,
 }
 
 impl Site {
@@ -48,6 +49,8 @@ impl Site {
             stage: Name::new(if mode == Mode::OtherStage { "t" } else { "s" }).unwrap(),
             params: (mode == Mode::OtherParams).to_string(),
             run_ms: 0,
+            options: (mode != Mode::UnknownOptions).then(|| (mode == Mode::OtherOptions).to_string()),
+            payload: None,
         };
         let (mut wanted, mut sources) = (Vec::new(), BTreeSet::new());
         for word in results.split(' ') {
@@ -74,9 +77,6 @@ impl Site {
             results: path.clone(),
             current: self.path(""),
         });
-        let places = wanted
-            .iter()
-            .map(|file| (file.input.to_owned(), maker.stage.clone()));
         let scope = Scope {
             root,
             sources,
@@ -87,12 +87,8 @@ impl Site {
             },
             prunes: matches!(mode, Mode::Prune | Mode::SkippedAndPrune),
             params: maker.params.clone(),
-            reached: places.clone().collect(),
-            renewed: places.collect(),
-            filtered: (mode != Mode::Unfiltered)
-                .then_some(maker.stage)
-                .into_iter()
-                .collect(),
+            options: maker.options.clone(),
+            renewed: wanted.iter().map(|file| Work::of(file.input, &maker)).collect(),
             ..Scope::default()
         };
         let directory = Directory {
@@ -137,12 +133,15 @@ impl Site {
 
 #[tokio::test]
 async fn only_the_results_of_the_inputs_of_a_complete_run_are_removed() {
-    use Mode::{Complete, Held, OtherParams, OtherStage, Prune, SkippedAndPrune, Unfiltered};
+    use Mode::{Complete, Held, OtherOptions, OtherParams, OtherStage, Prune, SkippedAndPrune, UnknownOptions};
     for (first, mode, second, error, expected) in [
         ("a:x=1 a:d/e/y=1 b:z=1", Complete, "a:x=2", "", "x=2 z=1"),
-        ("a:x=1", Complete, "a", "", ""),
+        ("a:x=1", Complete, "a", "", "x=1"),
+        ("a:x=1", Prune, "a", "", ""),
+        ("a:x=1", Complete, "a b:x=2", "old result of a", "x=1"),
         ("gone:x=1 a:y=1 :z=1", SkippedAndPrune, "a", "", "y=1 z=1"),
-        ("a:x=1", Unfiltered, "a", "", "x=1"),
+        ("a:x=1 a:y=1", OtherOptions, "a:y=2", "", "x=1 y=2"),
+        ("a:x=1 a:y=1", UnknownOptions, "a:y=2", "", "x=1 y=2"),
         ("a:x=1 a:y=1", OtherParams, "a:y=2 a:z=2", "", "x=1 y=2 z=2"),
         ("a:x=1", OtherParams, "a", "", "x=1"),
         ("a:x=1", OtherParams, "a:x/y=2", "old result of a", "x=1"),
@@ -216,7 +215,7 @@ async fn edited_and_foreign_files_stay_and_deleted_ones_return() {
 async fn a_file_that_0_1_2_has_recorded_is_replaced_in_place_and_removed_only_by_prune() {
     let site = Site::with("a:x=1 a:y=1").await;
     let path = site.path("out/.quorate-results-p.json");
-    let maker = r#","maker":{"stage":"s","params":"false","run_ms":0}"#;
+    let maker = r#","maker":{"stage":"s","params":"false","run_ms":0,"options":"false"}"#;
     let record = fs::read_to_string(&path).unwrap();
     assert!(record.contains(maker), "{record}");
     fs::write(&path, record.replace(maker, "")).unwrap();
