@@ -149,7 +149,7 @@ impl Delivery {
         events: &Events,
     ) -> Result<Vec<WrittenFile>> {
         let mut results = read_results(runner, run).await?;
-        warnings::of_results(&results, self.inputs.as_ref(), events)?;
+        warnings::of_results(&results, events);
         // The store may lack a result that the directory has under another path.
         let stand_ins = self.stand_ins(runner)?;
         results.store = results
