@@ -168,9 +168,9 @@ class Sequence:
                 self.start(point)
                 self.at(point, self.edit, self.edit)
             case "script":
-                # A job runs another script than the one that it has begun with. The edit may be undone before it ends.
+                # A job runs another script or module than the one that it has begun with. The edit may be undone before it ends.
                 self.start("encode", "encoded", "index")
-                self.at("encode", lambda: self.edit("script"))
+                self.at("encode", lambda: self.edit(self.draw("script", "module")))
                 self.at("encoded", *self.random.choice([[], [self.undo]]))
                 self.at("index", *self.random.choice([[], [self.kill]]))
             case "env":
@@ -218,6 +218,10 @@ class Sequence:
         is_emptied = self.cache_max_bytes < CACHE_SIZES[-1]
         assert project.store().names() or is_emptied, "the test does not find the blobs"
         record = project.hidden_results()
+        # A short sequence draws only a few edits, and each sequence has these.
+        for kind in "module", "padding":
+            self.edit(kind)
+            self.check_run(project)
         for step in range(1, steps + 1):
             self.note(f"step {step}")
             if self.draw("disturbed", "quiet") == "quiet":

@@ -35,5 +35,11 @@ quorate_core::planted_bugs! {
         CombinedItems,
         /// The content of the image.
         Image,
+        /// The modules that the scripts load.
+        Modules,
+        /// The installed packages, and the modules that only the host leads to.
+        Packages,
+        /// The files that the command or a parameter names.
+        Data,
     }
 }

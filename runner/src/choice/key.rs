@@ -1,12 +1,10 @@
 //! The key that is derived for a run. It is `edition2-HASH`, and `-from-STAGE` follows if the run forces stages.
 
-use crate::agent;
 use crate::hashes::stamp::Stamp;
 use crate::hashes::{is_hash, key};
 use quorate_work_queue::pipelines::{PipelineSpec, RunId, Stage, StageJob};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::Path;
 
 const KIND: &str = "edition2";
 /// Precedes the first forced stage.
@@ -20,7 +18,7 @@ pub(crate) type Env = [(OsString, OsString)];
 
 /// Returns the key for the input with this fingerprint. `env` is known only for a local run.
 ///
-/// Scripts count with their stamps, because jobs may have run during an edit that was undone since.
+/// Scripts and their dependencies count with their stamps, because jobs may have run during an edit that was undone since.
 pub(crate) fn work_key(
     spec: &PipelineSpec,
     fingerprint: u64,
@@ -59,7 +57,9 @@ pub(crate) fn env_of_old_key(key: &str) -> Option<&str> {
 
 /// Returns a stage without the parts that cannot change its results.
 pub(super) fn work_of(stage: &Stage) -> Stage {
-    let mut stage = stage.clone();
+    let mut stage = stage.without_login();
+    // A stored filter without a code drops with 1.
+    stage.drop_exit_code.take_if(|code| *code == 1);
     stage.job = StageJob::default();
     stage.resources = None;
     for file in stage.stored_files.values_mut() {
@@ -76,16 +76,6 @@ pub(crate) fn env_hash(env: &Env) -> String {
     }
     let parts: Vec<&[u8]> = values.into_iter().flat_map(<[_; 2]>::from).collect();
     key("", &parts).replace('-', "")
-}
-
-/// Returns the stamps of the scripts of each stage.
-pub(crate) fn script_stamps(spec: &PipelineSpec, dir: &Path, env: &Env) -> Vec<Vec<Stamp>> {
-    let stamps_of = |stage: &Stage| -> Vec<Stamp> {
-        let paths = agent::script_paths(stage, dir, env);
-        let found = paths.iter().filter_map(|path| path.metadata().ok());
-        found.map(|metadata| Stamp::of(&metadata)).collect()
-    };
-    spec.stages.iter().map(stamps_of).collect()
 }
 
 #[cfg(test)]

@@ -157,7 +157,7 @@ impl Definition {
     ) -> Result<PipelineView, QueueError> {
         let name = self.name.as_str();
         let stored = queue.pipeline(name, None).await;
-        let Some(mut spec) = self.spec.clone() else {
+        let Some(mut spec) = self.spec.as_ref().map(PipelineSpec::without_logins) else {
             return stored;
         };
         let stored = match stored {
@@ -199,7 +199,7 @@ fn needs_restart(old: &PipelineView, new: &PipelineView) -> bool {
             && old.kind == new.kind
             && old.queue == new.queue
             && old.command == new.command
-            && old.http == new.http
+            && old.without_login().http == new.without_login().http
             && old.image == new.image
             && old.resources == new.resources
             && old.keep_times == new.keep_times

@@ -15,7 +15,7 @@ use quorate_core::text::count;
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::Blob;
 use quorate_work_queue::internal::{StandIns as _, TRANSFERS_MAX, blocking};
-use quorate_work_queue::pipelines::{Item, PipelineSpec};
+use quorate_work_queue::pipelines::{Item, PipelineSpec, RunEnvironment};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -132,9 +132,10 @@ impl Planner<'_> {
             queue: self.queue,
             pipeline: &request.definition.name,
             spec: self.spec,
+            spec_of_workers: &validated.spec,
             dir: &request.definition.dir,
             env: is_local.then_some(request.env()),
-            has_http_files: request.has_http_files(),
+            has_http_files: is_local,
             images: is_local.then_some(&validated.images),
             params: &request.params,
             from: request.resume.from.as_ref(),
@@ -174,10 +175,12 @@ impl Plan {
                 stage.name,
                 changes.join(", and ")
             );
-            if changes
-                .iter()
-                .any(|change| change.starts_with("the variable") && change.ends_with("changed"))
-            {
+            let mut variables = changes.iter().filter_map(|change| {
+                change
+                    .strip_prefix("the variable ")?
+                    .strip_suffix(" has changed")
+            });
+            if variables.any(|name| !RunEnvironment::is_variable(name)) {
                 text += "; --secret passes a variable that repeats no job";
             }
             events.notice(text);

@@ -1,21 +1,17 @@
-//! Warns if results may be outdated, or will not stay in the cache.
+//! Finds out whether what the jobs of a run depend on has changed during that run, and says which stages stay out of the cache.
 
 use super::RunRequest;
-use crate::agent;
+use crate::agent::{self, Dependencies, DependencyKind, Subject};
 use crate::choice::files_of;
 use crate::event::Events;
 use crate::hashes::stamp::Stamp;
-use quorate_core::text::on_one_line;
+use quorate_core::text::{on_one_line, shell_word};
 use quorate_work_queue::files::Blobs;
 use quorate_work_queue::pipelines::{PipelineSpec, Run, RunView, Stage};
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// Maximum number of modules that one warning names.
-const NAMED_MODULES_MAX: usize = 10;
-
-/// Warns of the commands whose wrong or outdated results would go unnoticed. `dir` is that of the pipeline's file.
+/// Warns of the files that a command seems to read, and that its jobs cannot find. `dir` is that of the pipeline's file.
 pub fn warn_of_commands(
     spec: &PipelineSpec,
     dir: &Path,
@@ -23,108 +19,122 @@ pub fn warn_of_commands(
     events: &Events,
 ) {
     for stage in &spec.stages {
-        let name = &stage.name;
-        if agent::has_unchecked_pipe(stage) {
-            events.warn(format_args!(
-                "stage {name} has a pipe, and shell ignores the failure of each command before a |; write bash instead of shell"
-            ));
-        }
         for path in agent::undeclared_files(stage, dir, env) {
             events.warn(on_one_line(&format!(
-                "stage {name} names {}, whose changes repeat no job; if the command reads it, declare it in files, \
+                "stage {} names {}, which is not in the directory of a job; if the command reads it, declare it in files, \
                  and read it from $WORK_FILES_DIR",
+                stage.name,
                 path.display()
             )));
         }
-        // Without the cache, each run loads the present modules.
-        if stage.cache == Some(true) {
-            warn_of_modules(stage, &agent::undeclared_modules(stage, dir, env), events);
-        }
     }
 }
 
-/// Warns of undeclared modules. Their paths are absolute if they are outside of the directory of the pipeline.
-fn warn_of_modules(stage: &Stage, modules: &[PathBuf], events: &Events) {
-    let (outside, inside): (Vec<&PathBuf>, _) = modules.iter().partition(|path| path.is_absolute());
-    for (modules, remedy) in [
-        (inside, "add to the files of the stage"),
-        (
-            outside,
-            "make links next to the pipeline file, and add those to the files of the stage, for",
-        ),
-    ] {
-        let named = modules.iter().take(NAMED_MODULES_MAX);
-        let named: Vec<String> = named.map(|path| format!("{path:?}")).collect();
-        let others = match modules.len() - named.len() {
-            0 => String::new(),
-            more => format!(" and {more} more, or their directories"),
+/// The files on which each stage depends, at one time. The client of a cluster knows only the scripts and their modules.
+pub(crate) struct Stamps(Vec<StageStamps>);
+
+struct StageStamps {
+    scripts: Vec<(PathBuf, Stamp)>,
+    dependencies: Dependencies,
+}
+
+impl Stamps {
+    pub(crate) fn take(spec: &PipelineSpec, request: &RunRequest) -> Self {
+        let stages = spec.stages.iter();
+        Self(
+            stages
+                .map(|stage| StageStamps::take(spec, stage, request))
+                .collect(),
+        )
+    }
+
+    /// Returns what the key of a run has of them.
+    pub(crate) fn for_key(&self) -> Vec<Vec<Stamp>> {
+        let of_stage = |stage: &StageStamps| {
+            let scripts = stage.scripts.iter().map(|(_, stamp)| stamp);
+            let list = stage.dependencies.list.iter();
+            let others = list.flat_map(|dependency| &dependency.stamps);
+            scripts.chain(others).copied().collect()
         };
-        if !named.is_empty() {
-            events.warn(format_args!(
-                "stage {} loads undeclared modules, which a job lacks or whose changes repeat no job; {remedy}: {}{others}",
-                stage.name,
-                named.join(", ")
-            ));
+        self.0.iter().map(of_stage).collect()
+    }
+
+    /// Returns why the results of a run are outdated, if they are. `after` is from its end.
+    ///
+    /// Data can also change because the command writes it. The workers tell the two cases apart, and only an edit mixes the stage.
+    pub(crate) fn outdated(&self, after: &Self, view: &RunView) -> Option<String> {
+        let mut stages = view.stages.iter().zip(self.0.iter().zip(&after.0));
+        stages.find_map(|(stage, (before, after))| {
+            let changes = before.dependencies.differences(&after.dependencies);
+            let mut edits = changes
+                .into_iter()
+                .filter(|changed| stage.mixed || changed.kind != DependencyKind::Data);
+            let name = before
+                .changed_script(after)
+                .or_else(|| Some(edits.next()?.name.clone()))?;
+            let text = format!("stage {}: {name} has changed during the run", stage.name);
+            Some(on_one_line(&text))
+        })
+    }
+
+    /// Says why a stage of a run that is not outdated has stayed out of the cache.
+    pub(crate) fn report_uncached(&self, after: &Self, view: &RunView, events: &Events) {
+        for (stage, (before, after)) in view.stages.iter().zip(self.0.iter().zip(&after.0)) {
+            let changes = before.dependencies.differences(&after.dependencies);
+            let data = changes
+                .iter()
+                .find(|changed| changed.kind == DependencyKind::Data);
+            let reason = if stage.unpinned {
+                "the digest of its image is unknown, and its workers may have an earlier build of the tag; pin the image, as in \
+                 NAME@sha256:DIGEST"
+                    .to_owned()
+            } else if let Some(gap) = &after.dependencies.gap {
+                gap.clone()
+            } else if let Some(changed) = data {
+                let path = changed.named.to_string_lossy();
+                let program = if changed.named.is_dir() {
+                    "mkdir -p"
+                } else {
+                    "touch"
+                };
+                format!(
+                    "{} has changed while its jobs ran; if the command writes to {path}, begin the command with `{program} {}`",
+                    changed.name,
+                    shell_word(&path)
+                )
+            } else {
+                continue;
+            };
+            let text = format!("stage {} is not cached, because {reason}", stage.name);
+            events.notice(on_one_line(&text));
         }
     }
 }
 
-/// Warns of the parameters whose value is the path of a file. The key of a job covers only that text.
-pub(super) fn warn_of_files_in_params(
-    spec: &PipelineSpec,
-    overrides: &BTreeMap<String, String>,
-    events: &Events,
-) {
-    for stage in &spec.stages {
-        for (name, default) in &stage.params {
-            let path = Path::new(overrides.get(name).unwrap_or(default));
-            if path.is_absolute() && path.is_file() {
-                events.warn(on_one_line(&format!("stage {}: the parameter {name} names {}, whose changes repeat no job; declare it in files",
-                    stage.name,
-                    path.display()
-                )));
-            }
+impl StageStamps {
+    fn take(spec: &PipelineSpec, stage: &Stage, request: &RunRequest) -> Self {
+        let definition = &request.definition;
+        let paths = agent::script_paths(stage, &definition.dir, request.env()).into_iter();
+        let scripts = paths.filter_map(|path| {
+            let stamp = Stamp::of(&path.metadata().ok()?);
+            Some((path, stamp))
+        });
+        let host = (definition.dir.as_path(), request.env());
+        let mut subject = Subject::new((&definition.name, spec), stage, host, &request.params);
+        if request.workers.is_none() {
+            subject = subject.only_modules();
+        }
+        Self {
+            scripts: scripts.collect(),
+            dependencies: Dependencies::find(&subject),
         }
     }
-}
 
-/// Warns of the stages whose work has changed during a run. The stamps are those of the scripts of each stage.
-pub(super) fn warn_of_changed_work(
-    view: &RunView,
-    before: &[Vec<Stamp>],
-    after: &[Vec<Stamp>],
-    request: &RunRequest,
-) {
-    let events = &request.events;
-    let is_resumed = request.resume.resume;
-    let without = if request.key.is_some() {
-        " with another --key"
-    } else if is_resumed {
-        " without --resume"
-    } else {
-        ""
-    };
-    for (stage, (before, after)) in view.stages.iter().zip(before.iter().zip(after)) {
-        if stage.unpinned {
-            events.notice(format_args!(
-                "stage {} is not cached, because the digest of its image is unknown, and its workers may have an earlier build of the tag; \
-                 pin the image, as in NAME@sha256:DIGEST",
-                stage.name
-            ));
-        }
-        let (problem, condition) = if before != after {
-            ("a script has changed during the run", "")
-        } else if stage.mixed && !is_resumed {
-            (
-                "its jobs ran with different images, scripts or variables",
-                " once all workers have the same ones",
-            )
-        } else {
-            continue;
-        };
-        events.warn(format_args!("stage {}: {problem}, so results may be outdated; the same command{without} corrects them{condition}",
-            stage.name
-        ));
+    fn changed_script(&self, after: &Self) -> Option<String> {
+        let mut all = self.scripts.iter().chain(&after.scripts);
+        let (path, _) =
+            all.find(|script| !self.scripts.contains(script) || !after.scripts.contains(script))?;
+        Some(format!("the script {}", path.display()))
     }
 }
 

@@ -16,7 +16,8 @@ fn one_item() -> NewRun {
 async fn trees_and_emitted_items_are_replayed_as_forecast_until_a_file_is_missing() {
     let project = Project::new().await;
     let file = one_stage(
-        r#"shell = 'for i in 1 2; do mkdir -p output/items/$i/d; cp "$WORK_INPUT" output/items/$i/d/result.json; done'
+        r#"emits = true
+        shell = 'for i in 1 2; do mkdir -p output/items/$i/d; cp "$WORK_INPUT" output/items/$i/d/result.json; done'
         [[stages]]
         name = "shard"
         kind = "sharder"
@@ -69,7 +70,8 @@ async fn trees_and_emitted_items_are_replayed_as_forecast_until_a_file_is_missin
 async fn a_large_record_has_the_items_of_a_failed_attempt_and_lists_of_files() {
     let project = Project::new().await;
     let file = one_stage(
-        r#"shell = '''printf '%070000d\n' 1 >>emit
+        r#"emits = true
+        shell = '''printf '%070000d\n' 1 >>emit
         [ -e @/failed ] || { touch @/failed; sleep 0.3; exit 1; }
         mkdir -p output/items/i/d; for i in $(seq 17); do echo $i >output/items/i/d/$i; done'''"#,
     );
@@ -81,13 +83,14 @@ async fn a_large_record_has_the_items_of_a_failed_attempt_and_lists_of_files() {
 
 #[tokio::test]
 async fn a_checkpoint_is_used_and_stored_only_under_its_own_key() {
-    for (edit, result) in [(":", "o=old"), ("cp \"$1/new\" \"$1/step.sh\"", "o=new")] {
+    for (edit, result) in [(":", "o=old"), ("cp @/new @/step.sh", "o=new")] {
         let project = Project::new().await;
         project.write("new", "cp checkpoint/o output || echo new >output/o");
         let script =
             format!("cp checkpoint/o output || {{ echo old >checkpoint/o; {edit}; exit 1; }}");
-        project.write("step.sh", &script);
-        let file = one_stage("command = ['sh', 'step.sh', '@']");
+        let dir = project.bench.dir.path().to_str().unwrap();
+        project.write("step.sh", &script.replace('@', dir));
+        let file = one_stage("command = ['sh', 'step.sh']");
         for cached in [0, 1] {
             let ran = project.run("p", &file, one_item()).await;
             assert_eq!((&*ran.results[0], ran.cached[0]), (result, cached));

@@ -17,7 +17,9 @@ fn bit(part: Bug) -> u32 {
 async fn run(project: &mut Project, pipeline: &str, state: u32) -> Ran {
     let is_set = |part: Bug| state & bit(part) != 0;
     let value = |part: Bug| u8::from(is_set(part)).to_string();
-    project.write("step.sh", &format!("echo {}", value(Bug::Scripts)));
+    let step = format!("echo {}; . ./lib.sh", value(Bug::Scripts));
+    project.write("step.sh", &step);
+    project.write("lib.sh", &format!("echo {}", value(Bug::Modules)));
     project.write("logo", &value(Bug::Files));
     project.write(
         "bin/tool",
@@ -65,7 +67,26 @@ async fn run(project: &mut Project, pipeline: &str, state: u32) -> Ran {
     new.items
         .rotate_left(usize::from(is_set(Bug::CombinedItems)));
     new.params.insert("p".into(), value(Bug::Params));
-    project.run(pipeline, &file, new).await
+    let mut ran = project.run(pipeline, &file, new).await;
+    let on_host = run_on_host(project, pipeline, &value(Bug::Packages), &value(Bug::Data)).await;
+    ran.results.extend(on_host.results);
+    ran
+}
+
+/// Runs a pipeline that depends on the parts that a stage with an image lacks.
+async fn run_on_host(project: &mut Project, pipeline: &str, package: &str, data: &str) -> Ran {
+    let site = "venv/lib/python3/site-packages";
+    let _may_be_absent = std::fs::remove_dir_all(project.bench.path(site));
+    project.write(&format!("{site}/textlib-{package}.dist-info/RECORD"), "");
+    project.write("venv/pyvenv.cfg", "home = /usr/bin");
+    project.write("venv/bin/list.sh", "ls \"${0%/*}\"/../lib/*/*");
+    project.write("tables/prices", data);
+    project.images.own = None;
+    let file = r#"[[stages]]
+        name = "a"
+        shell = 'exec >output/host; sh @/venv/bin/list.sh; cat @/tables/*'"#;
+    let new = NewRun::new(vec![Item::default()]);
+    project.run(&format!("{pipeline}-host"), file, new).await
 }
 
 /// Edits each part once in each round, in a random order. Then repeats one edit with each planted bug.

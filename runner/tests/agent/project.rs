@@ -85,6 +85,7 @@ impl Project {
             queue: Some(&self.queue),
             pipeline: &pipeline,
             spec: &spec,
+            spec_of_workers: &spec,
             dir,
             // With variables, this is a forecast for workers on other hosts.
             env: config.env.is_empty().then_some(&config.env[..]),

@@ -25,7 +25,7 @@ fn a_job_that_writes_to_the_path_of_a_script_changes_only_its_copy() {
 }
 
 #[test]
-fn a_result_of_a_module_that_was_edited_during_the_run_is_not_kept() {
+fn a_job_is_repeated_if_its_module_was_edited_during_the_run() {
     let edit = r#"if mkdir "$DIR/once"; then echo v=other > "$DIR/lib/m.sh"; fi"#;
     let project = project("sh ./step.sh", &["lib"]);
     let step = format!(r#". ./lib/m.sh; {edit}; . "$DIR/lib/m.sh"; printf $v > output/r"#);

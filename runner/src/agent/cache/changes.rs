@@ -4,8 +4,8 @@
 //! of the last such parts that it has seen. Without that file, a change is described without a name.
 
 use super::key::{Part, Recipe, keyed_variables};
-use crate::agent::Config;
-use crate::agent::scripts::{Lookup, Snapshot};
+use crate::agent::scripts::{Dependencies, Lookup, Snapshot};
+use crate::agent::{Config, Locale};
 use crate::hashes::{key, user_cache};
 use quorate_core::lock;
 use quorate_core::text::on_one_line;
@@ -38,7 +38,9 @@ pub(in crate::agent) struct Ingredients<'a> {
     pub(in crate::agent) stage: &'a Stage,
     pub(in crate::agent) params: &'a BTreeMap<String, String>,
     pub(in crate::agent) config: &'a Config,
+    pub(in crate::agent) locale: &'a Locale,
     pub(in crate::agent) scripts: &'a Snapshot,
+    pub(in crate::agent) dependencies: &'a Dependencies,
 }
 
 impl Ingredients<'_> {
@@ -72,12 +74,20 @@ impl Ingredients<'_> {
                 }
             }
             Part::Variables => {
-                for (name, value) in keyed_variables(self.stage, self.config) {
+                for (name, value) in keyed_variables(self.stage, self.config, self.locale) {
                     add(
                         "variable",
                         &name.to_string_lossy(),
                         value.as_encoded_bytes(),
                     );
+                }
+            }
+            Part::Modules | Part::Packages | Part::Data => {
+                let list = self.dependencies.list.iter();
+                for dependency in list.filter(|dependency| Part::of(dependency.kind) == part) {
+                    // Two environments can have the same package.
+                    let hash = members.entry(on_one_line(&dependency.name)).or_default();
+                    *hash = key("", &[hash.as_bytes(), dependency.content.as_bytes()]);
                 }
             }
             Part::Command | Part::Rules | Part::Options | Part::Image => {}
@@ -124,6 +134,9 @@ impl KnownRecipes {
             Part::Files,
             Part::Params,
             Part::Variables,
+            Part::Modules,
+            Part::Packages,
+            Part::Data,
         ] {
             let hash = recipe.hash_of(part);
             parts.retain(|(known, _)| known != hash);
@@ -140,6 +153,7 @@ impl KnownRecipes {
         let mut changes = Vec::new();
         for (general, new, old) in recipe.differences(other) {
             let named = match (members(old), members(new)) {
+                (_, Some((_, new))) if old.is_empty() => vec![now_covered(new)],
                 (Some((_, old)), Some((_, new))) => compare(old, new),
                 _ => Vec::new(),
             };
@@ -150,6 +164,16 @@ impl KnownRecipes {
         }
         changes
     }
+}
+
+/// Describes a part that the other recipe lacks.
+fn now_covered(members: &Members) -> String {
+    let names: Vec<&str> = members.keys().take(NAMED_MAX).map(String::as_str).collect();
+    let mut text = format!("its key now covers {}", names.join(", "));
+    if members.len() > NAMED_MAX {
+        text += &format!(" and {} more", members.len() - NAMED_MAX);
+    }
+    text
 }
 
 fn compare(old: &Members, new: &Members) -> Vec<String> {

@@ -1,11 +1,12 @@
 //! Records the items that a job emits for its entry in the cache, and checks that a stored entry is complete.
 
+use crate::agent::files::is_outdated;
 use futures::future::try_join_all;
 use quorate_core::{codec, lock};
 use quorate_work_queue::Queue;
 use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::{TRANSFERS_MAX, is_list};
-use quorate_work_queue::machine::{Blob, CacheNote, Completion, Item, limits};
+use quorate_work_queue::machine::{Blob, CacheNote, Completion, Item, Stage, limits};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -139,6 +140,25 @@ pub(in crate::agent) async fn describe(
         }
     }
     Ok(Some((done, items)))
+}
+
+/// Returns why a job must run although the cache has this entry. `asks_for_cache` is whether the file says `cache = true`.
+pub(in crate::agent) fn objection(
+    stage: &Stage,
+    asks_for_cache: bool,
+    entry: &Completion,
+    items: &[Item],
+) -> Option<&'static str> {
+    if is_outdated(stage.kind, stage.emits, entry, items) {
+        return Some("an earlier version has lost or misplaced some of its outputs");
+    }
+    // For these stages, nothing is a result too.
+    let decides = stage.emits || stage.kind.filters_or_routes();
+    let is_empty = entry.result.is_empty() && entry.outputs.is_empty() && items.is_empty();
+    // Only a stage with a command has a cache by default.
+    let is_default = !asks_for_cache && !stage.command.is_empty();
+    (is_empty && !decides && is_default)
+        .then_some("a job without a result is cached only with cache = true")
 }
 
 /// Turns each error but an outage into a miss.

@@ -2,18 +2,22 @@
 
 use super::StoredStage;
 use super::entry::Recorder;
+use super::key::Part;
+use crate::agent::Locale;
 use crate::agent::declared::{self, FileSet};
 use crate::agent::files::InputTimes;
 use crate::agent::image::Image;
 use crate::agent::process::Variables;
-use crate::agent::scripts::{Script, Snapshot};
+use crate::agent::scripts::{Dependencies, DependencyKind, Freshness, Script, Snapshot};
 use crate::agent::workspace::Workspace;
 use quorate_work_queue::Queue;
+use quorate_work_queue::internal::MemberName;
 use quorate_work_queue::machine::{
-    Blob, CacheAction, CacheKey, CacheNote, Failure, Item, Lease, Stage,
+    Blob, CacheAction, CacheKey, CacheNote, Failure, Item, JobId, Lease, Stage,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 /// A job that has to run, with the state from which its key was computed.
@@ -21,6 +25,7 @@ pub(in crate::agent) struct KeyedJob {
     pub(super) stage: Arc<StoredStage>,
     pub(super) key: CacheKey,
     pub(super) scripts: Snapshot,
+    pub(super) dependencies: Arc<Dependencies>,
     pub(in crate::agent) image: Image,
     pub(super) files: OnceLock<Arc<FileSet>>,
     /// `None` if the job bypasses the cache.
@@ -28,14 +33,26 @@ pub(in crate::agent) struct KeyedJob {
 }
 
 impl KeyedJob {
-    /// Returns the scripts that the directory of its attempt needs.
+    /// Returns the scripts and the modules that the directory of its attempt needs.
     pub(in crate::agent) async fn scripts_to_place(&self) -> Vec<Script> {
-        self.stage.hashes.scripts.to_place(true).await
+        let mut scripts = self.stage.hashes.scripts.named_to_place(true).await;
+        scripts.extend_from_slice(&self.dependencies.to_place);
+        scripts
+    }
+
+    /// Returns the locale and the time zone that its key has.
+    pub(in crate::agent) fn locale(&self) -> &Locale {
+        &self.stage.locale
+    }
+
+    /// Whether its stage has `emits = true`.
+    pub(in crate::agent) fn emits(&self) -> bool {
+        self.stage.stored.emits
     }
 
     /// Returns the rule for the modification times of its inputs.
     pub(in crate::agent) fn input_times(&self) -> InputTimes {
-        self.stage.times
+        self.stage.item_rules.times
     }
 
     /// Returns the text that marks the checkpoints which this job may use.
@@ -51,10 +68,11 @@ impl KeyedJob {
         input: Option<PathBuf>,
     ) -> Result<Variables, Failure> {
         let mut env: Variables = Vec::new();
-        if !self.stage.files.is_empty() {
+        let declared = &self.stage.stored.stored_files;
+        if !declared.is_empty() {
             let files = workspace
                 .declared
-                .get(&self.stage.files, &workspace.dir, workspace.blobs.as_ref())
+                .get(declared, &workspace.dir, workspace.blobs.as_ref())
                 .await?;
             let files = self.files.get_or_init(|| files);
             env.push((declared::VARIABLE.into(), files.path.clone().into()));
@@ -65,9 +83,23 @@ impl KeyedJob {
 
     /// Fails if the key may no longer describe what the command has read.
     pub(in crate::agent) async fn check_unchanged(&self) -> Result<(), String> {
-        let scripts = self.stage.hashes.snapshot(None).await.ok();
-        if scripts.as_ref() != Some(&self.scripts) {
+        let (scripts, dependencies) = self.present(Freshness::Verified).await;
+        self.compare(&scripts, &dependencies).await
+    }
+
+    /// Returns the scripts and the dependencies as they are now.
+    async fn present(&self, freshness: Freshness) -> (Snapshot, Arc<Dependencies>) {
+        let scripts = self.stage.hashes.snapshot(None).await;
+        let dependencies = self.stage.dependencies.get(freshness).await;
+        (scripts.unwrap_or_default(), dependencies.unwrap_or_default())
+    }
+
+    async fn compare(&self, scripts: &Snapshot, dependencies: &Dependencies) -> Result<(), String> {
+        if *scripts != self.scripts {
             return Err("a script has changed while the job ran".to_owned());
+        }
+        if let Some(changed) = self.dependencies.differences(dependencies).first() {
+            return Err(format!("{} has changed while the job ran", changed.name));
         }
         if let Some(files) = self.files.get()
             && !files.is_unchanged().await
@@ -80,6 +112,32 @@ impl KeyedJob {
         Ok(())
     }
 
+    /// Returns the recipe that the job reports if something has changed while it ran. It may have read either version, so it shares
+    /// that part with no other job, and its stage counts as mixed.
+    ///
+    /// Data that changes during every job is what the command writes. All those jobs report the data of the first one.
+    fn recipe_after(&self, scripts: &Snapshot, dependencies: &Dependencies, job: JobId) -> Arc<str> {
+        let stage = &self.stage;
+        let recipe_with = |scripts, found| stage.recipe.with(scripts, found, &self.image.content);
+        let mut recipe = recipe_with(&self.scripts, &self.dependencies);
+        let present = recipe_with(scripts, dependencies);
+        let mark = format!("changed-during-{job}");
+        for part in [Part::Scripts, Part::Programs] {
+            if recipe.hash_of(part) != present.hash_of(part) {
+                recipe.set(part, &mark);
+            }
+        }
+        for changed in self.dependencies.differences(dependencies) {
+            if changed.kind == DependencyKind::Data && !stage.keeps_data.load(Ordering::Relaxed) {
+                let first = stage.first_data.get().map_or("", String::as_str);
+                recipe.set(Part::Data, first);
+            } else {
+                recipe.set(Part::of(changed.kind), &mark);
+            }
+        }
+        recipe.text()
+    }
+
     /// Returns the note for the completion of the job.
     pub(in crate::agent) async fn note(
         &self,
@@ -88,13 +146,19 @@ impl KeyedJob {
         outputs: &[Blob],
     ) -> CacheNote {
         let mut key = self.key.clone();
-        let unchanged = self.check_unchanged().await;
-        if unchanged.is_err() {
-            let scripts = self.stage.hashes.snapshot(None).await.unwrap_or_default();
-            if self.stage.recipe.with(&scripts, &self.image.content).text() != key.recipe {
-                // The job may have run either script, so it shares its recipe with no other job.
-                key.recipe = format!("changed-during-{}", lease.job).into();
-            }
+        let keeps_data = &self.stage.keeps_data;
+        // Only a search finds each change in a large directory.
+        let freshness = if keeps_data.load(Ordering::Relaxed) {
+            Freshness::Verified
+        } else {
+            Freshness::Searched
+        };
+        let (scripts, dependencies) = self.present(freshness).await;
+        let unchanged = self.compare(&scripts, &dependencies).await;
+        if unchanged.is_ok() {
+            keeps_data.store(true, Ordering::Relaxed);
+        } else {
+            key.recipe = self.recipe_after(&scripts, &dependencies, lease.job);
         }
         if let Some(recorder) = &self.recorder {
             let note = match unchanged {
@@ -114,9 +178,10 @@ impl KeyedJob {
                 }
             }
         }
-        let action = match self.stage.is_cached && self.image.is_unpinned {
-            true => CacheAction::Unpinned,
-            false => CacheAction::Bypass,
+        let action = if self.stage.is_cached() && self.image.is_unpinned {
+            CacheAction::Unpinned
+        } else {
+            CacheAction::Bypass
         };
         CacheNote {
             key,
@@ -136,18 +201,19 @@ pub(in crate::agent) fn item_variables(
     for (name, value) in params {
         env.push((Stage::param_variable(name), value.into()));
     }
-    let stem = |path: &Path| path.file_stem().unwrap_or_default().to_owned();
+    // A command cannot start with NUL in a variable.
+    let mut labels = lease.labels.iter();
+    let origin = labels.find(|(key, path)| **key == *Item::INPUT && !path.contains('\0'));
+    let origin_stem = origin.and_then(|(_, path)| match path.strip_suffix('/') {
+        Some(directory) => Path::new(directory).file_name(),
+        None => Path::new(&**path).file_stem(),
+    });
     if let Some(input) = input {
-        env.push(("WORK_INPUT_STEM".into(), stem(&input)));
+        let is_directory = lease.inputs.iter().any(|file| MemberName::parse(&file.uri).is_some());
+        let stem = if is_directory { origin_stem } else { input.file_stem() };
+        env.push(("WORK_INPUT_STEM".into(), stem.unwrap_or_default().to_owned()));
         env.push(("WORK_INPUT".into(), input.into()));
     }
-    // A command cannot start with NUL in a variable.
-    if let Some((_, origin)) = lease
-        .labels
-        .iter()
-        .find(|it| *it.0 == *Item::INPUT && !it.1.contains('\0'))
-    {
-        env.push(("WORK_ORIGIN_STEM".into(), stem(Path::new(&**origin))));
-    }
+    env.extend(origin_stem.map(|stem| ("WORK_ORIGIN_STEM".into(), stem.to_owned())));
     env
 }

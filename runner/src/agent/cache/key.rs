@@ -2,13 +2,13 @@
 
 use crate::agent::files::{InputTimes, output_paths};
 use crate::agent::planted::Bug;
-use crate::agent::scripts::{Lookup, Snapshot};
-use crate::agent::{Config, JobExecutor, StdoutUse};
+use crate::agent::scripts::{Dependencies, DependencyKind, Lookup, Snapshot};
+use crate::agent::{Config, JobExecutor, Locale, StdoutUse};
 use quorate_core::planted::is_active;
 use quorate_core::text::hex;
 use quorate_core::types::Name;
 use quorate_work_queue::files::{BlobError, Blobs};
-use quorate_work_queue::internal::{Source, expand, is_value_or_command_result};
+use quorate_work_queue::internal::{Source, expand, is_value, is_value_or_command_result};
 use quorate_work_queue::machine::{Item, Stage};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -50,10 +50,30 @@ pub(in crate::agent) enum Part {
     Variables,
     Options,
     Image,
+    Modules,
+    Packages,
+    Data,
+}
+
+impl Part {
+    /// The parts that are empty unless a stage has such a dependency, so that other stages keep their keys of version 0.1.3.
+    const OPTIONAL: [(Self, Bug); 3] = [
+        (Self::Modules, Bug::Modules),
+        (Self::Packages, Bug::Packages),
+        (Self::Data, Bug::Data),
+    ];
+
+    pub(super) fn of(kind: DependencyKind) -> Self {
+        match kind {
+            DependencyKind::Module => Self::Modules,
+            DependencyKind::HostModule | DependencyKind::Package => Self::Packages,
+            DependencyKind::Data => Self::Data,
+        }
+    }
 }
 
 /// The reason for a miss if a [`Part`] differs.
-const CHANGES: [&str; 9] = [
+const CHANGES: [&str; 12] = [
     "the command has changed",
     "the kind or a rule of the stage has changed",
     "a script has changed",
@@ -63,6 +83,9 @@ const CHANGES: [&str; 9] = [
     "a variable has changed",
     "an option of the worker has changed",
     "the image has changed",
+    "a module has changed",
+    "a package has changed",
+    "a named file has changed",
 ];
 
 /// What all jobs of a stage have in common. Each part has its own hash, so that a miss can be explained.
@@ -81,15 +104,18 @@ pub(in crate::agent) fn params(
 }
 
 impl Recipe {
-    /// Returns a recipe that still lacks its scripts and its image. The command is the one in `config`, and never that of the stored `stage`.
+    /// Returns a recipe that still lacks its scripts, its dependencies and its image. The command is the one in `config`, and never that of the stored `stage`.
     pub(in crate::agent) fn new(
         pipeline: &Name,
         stage: &Stage,
         params: &BTreeMap<String, String>,
         config: &Config,
+        locale: &Locale,
     ) -> Self {
         let mut parts: [Fields; CHANGES.len()] = Default::default();
-        let rules = serde_json::json!([stage.kind, stage.drop_exit_code, stage.emits, stage.by]);
+        // A stored filter without a code drops with 1.
+        let drop_exit_code = stage.drop_exit_code.filter(|code| *code != 1);
+        let rules = serde_json::json!([stage.kind, drop_exit_code, stage.emits, stage.by]);
         parts[Part::Rules as usize].push(Bug::Kind, rules.to_string());
         for (path, file) in &stage.stored_files {
             parts[Part::Files as usize].pair(Bug::Files, path.as_bytes(), file.sha256.as_bytes());
@@ -115,13 +141,13 @@ impl Recipe {
                     config.fetch_children && stage.kind.combines(),
                 ];
                 parts[Part::Options as usize].push(Bug::Options, options.map(u8::from));
-                parts[Part::Variables as usize] = variables(pipeline, stage, config);
+                parts[Part::Variables as usize] = variables(pipeline, stage, config, locale);
             }
         }
         Self(parts.map(Fields::finish))
     }
 
-    pub(in crate::agent) fn with(&self, snapshot: &Snapshot, digest: &str) -> Self {
+    pub(in crate::agent) fn with(&self, snapshot: &Snapshot, dependencies: &Dependencies, digest: &str) -> Self {
         let (mut scripts, mut programs) = (Fields::default(), Fields::default());
         for (script, _, content) in snapshot {
             let (word, content) = (script.word.as_bytes(), content.as_bytes());
@@ -136,7 +162,23 @@ impl Recipe {
         let mut image = Fields::default();
         image.push(Bug::Image, digest);
         recipe.0[Part::Image as usize] = image.finish();
+        for (part, bug) in Part::OPTIONAL {
+            let mut fields: Option<Fields> = None;
+            for dependency in &dependencies.list {
+                if Part::of(dependency.kind) == part {
+                    let name = dependency.name.as_bytes();
+                    let fields = fields.get_or_insert_default();
+                    fields.pair(bug, name, dependency.content.as_bytes());
+                }
+            }
+            recipe.0[part as usize] = fields.map(Fields::finish).unwrap_or_default();
+        }
         recipe
+    }
+
+    /// Replaces the hash of a part.
+    pub(super) fn set(&mut self, part: Part, text: &str) {
+        text.clone_into(&mut self.0[part as usize]);
     }
 
     /// Returns this recipe with some parts from the text of another one.
@@ -144,7 +186,7 @@ impl Recipe {
         let mut recipe = self.clone();
         for part in parts {
             let hash = other.split('.').nth(*part as usize).unwrap_or_default();
-            hash.clone_into(&mut recipe.0[*part as usize]);
+            recipe.set(*part, hash);
         }
         recipe
     }
@@ -158,7 +200,8 @@ impl Recipe {
         &'a self,
         other: &'a str,
     ) -> impl Iterator<Item = (&'static str, &'a str, &'a str)> {
-        let parts = CHANGES.into_iter().zip(&self.0).zip(other.split('.'));
+        let others = other.split('.').chain(std::iter::repeat(""));
+        let parts = CHANGES.into_iter().zip(&self.0).zip(others);
         parts
             .map(|((text, own), other)| (text, own.as_str(), other))
             .filter(|(_, own, other)| own != other)
@@ -167,28 +210,34 @@ impl Recipe {
     /// Describes the first difference from the text of another recipe.
     pub(in crate::agent) fn change_from(&self, other: &str) -> &'static str {
         let first = self.differences(other).next();
-        first.map_or(CHANGES[0], |(text, ..)| text)
+        match first {
+            Some((_, _, "")) => "the key covers more than before",
+            Some((text, ..)) => text,
+            None => CHANGES[0],
+        }
     }
 
     pub(in crate::agent) fn text(&self) -> Arc<str> {
-        self.0.join(".").into()
+        self.0.join(".").trim_end_matches('.').into()
     }
 }
 
 /// Returns the variables of a command that count. The inherited `PATH`, `HOME` and `TMPDIR` only describe the host.
-pub(super) fn keyed_variables(stage: &Stage, config: &Config) -> BTreeMap<OsString, OsString> {
+pub(super) fn keyed_variables(stage: &Stage, config: &Config, locale: &Locale) -> BTreeMap<OsString, OsString> {
     let mut all = BTreeMap::new();
-    let lang = std::env::var_os("LANG").filter(|_| stage.image.is_none());
-    all.extend(lang.map(|value| (OsString::from("LANG"), value)));
+    // An image has its own locale and time zone.
+    if stage.image.is_none() {
+        all.extend(locale.keyed());
+    }
     all.extend(config.env.iter().cloned());
     all
 }
 
-fn variables(pipeline: &Name, stage: &Stage, config: &Config) -> Fields {
+fn variables(pipeline: &Name, stage: &Stage, config: &Config, locale: &Locale) -> Fields {
     let mut fields = Fields::default();
     // A value can be a secret. With this salt, the hashes do not reveal that two pipelines share it.
     fields.push(Bug::Variables, pipeline.as_str());
-    for (name, value) in keyed_variables(stage, config) {
+    for (name, value) in keyed_variables(stage, config, locale) {
         fields.pair(
             Bug::Variables,
             name.as_encoded_bytes(),
@@ -198,15 +247,32 @@ fn variables(pipeline: &Name, stage: &Stage, config: &Config) -> Fields {
     fields
 }
 
+/// How the jobs of a stage receive their items.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::agent) struct ItemRules {
+    pub(in crate::agent) times: InputTimes,
+    /// Whether version 0.1.3 gave them an empty payload for a large `result.json`. Its entries for such items are wrong.
+    pub(in crate::agent) lacked_large_results: bool,
+}
+
+impl ItemRules {
+    pub(in crate::agent) fn of(stage: &Stage) -> Self {
+        Self {
+            times: InputTimes::of(stage),
+            lacked_large_results: stage.http.is_none() || stage.kind.combines(),
+        }
+    }
+}
+
 /// The hash of what one job receives.
-pub(in crate::agent) struct ItemHash(Fields, InputTimes);
+pub(in crate::agent) struct ItemHash(Fields, ItemRules);
 
 impl ItemHash {
     /// Begins with the item of the job itself. This expands its inputs, and reads those that have no hash. The job must fetch the
     /// changed references, which verifies that it receives the same contents.
     pub(in crate::agent) async fn new(
         stage: &Name,
-        times: InputTimes,
+        rules: ItemRules,
         item: &mut Item,
         blobs: Option<&Blobs>,
     ) -> Result<Self, BlobError> {
@@ -220,7 +286,7 @@ impl ItemHash {
             }
         }
         item.inputs = files;
-        let mut hash = Self(Fields::default(), times);
+        let mut hash = Self(Fields::default(), rules);
         hash.0.push(Bug::StageName, stage.as_str());
         hash.push(item);
         Ok(hash)
@@ -244,7 +310,7 @@ impl ItemHash {
         fields.push(Bug::Payload, &item.payload[..]);
         fields.push(Bug::JsonFlag, [u8::from(item.payload_is_json)]);
         let mut labels = item.labels.clone();
-        labels.retain(|(key, _)| is_keyed_label(key, self.1));
+        labels.retain(|(key, _)| is_keyed_label(key, self.1.times));
         labels.sort();
         fields.push(Bug::Labels, labels.len().to_string());
         for (key, value) in labels {
@@ -253,16 +319,15 @@ impl ItemHash {
         fields.push(Bug::InputPaths, item.inputs.len().to_string());
         for (file, path) in item.inputs.iter().zip(output_paths(&item.inputs, None)) {
             fields.push(Bug::InputPaths, path);
-            fields.push(
-                Bug::InputPaths,
-                [u8::from(is_value_or_command_result(file))],
-            );
+            let is_payload = is_value_or_command_result(file);
+            let is_renewed = is_payload && !is_value(file) && self.1.lacked_large_results;
+            fields.push(Bug::InputPaths, [u8::from(is_payload) + u8::from(is_renewed)]);
             fields.push(Bug::InputContents, file.sha256.as_bytes());
         }
     }
 
     pub(in crate::agent) fn finish(self) -> Arc<str> {
-        marked(&self.0.finish(), self.1)
+        marked(&self.0.finish(), self.1.times)
     }
 }
 
@@ -294,7 +359,8 @@ mod tests {
         item.labels.push((Item::INPUT.into(), "in/a".into()));
         item.labels.push((Item::INPUT_TIME.into(), time.into()));
         let stage = Name::new("a").unwrap();
-        ItemHash::new(&stage, times, &mut item, None)
+        let rules = ItemRules { times, lacked_large_results: true };
+        ItemHash::new(&stage, rules, &mut item, None)
             .await
             .unwrap()
             .finish()
@@ -303,7 +369,7 @@ mod tests {
     #[tokio::test]
     async fn an_item_has_its_key_of_version_0_1_2_unless_the_stage_keeps_times() {
         let released = "643470443929b7fe5511850a806bd075";
-        assert_eq!(&*item_key(InputTimes::OfContent, "1").await, released);
+        assert_eq!(&*item_key(InputTimes::Real, "1").await, released);
         let timed = item_key(InputTimes::OfOrigin, "1").await;
         assert!(timed.starts_with(Stage::TIMED_KEY));
         assert_ne!(timed, item_key(InputTimes::OfOrigin, "2").await);

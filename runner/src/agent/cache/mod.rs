@@ -13,27 +13,28 @@ pub(super) mod key;
 
 pub(super) use job::{KeyedJob, item_variables};
 
-use super::Config;
-use super::files::{InputTimes, io_failure, prefix};
+use super::files::{io_failure, prefix};
 use super::image::{Place, engine_failure};
 use super::manifest::read_failure;
-use super::scripts::ScriptHashes;
+use super::scripts::{Freshness, ScriptHashes, Subject, Tracker};
+use super::{Config, Locale, emit};
 use crate::agent::new_item;
 use absent::AbsentFiles;
 use entry::Recorder;
 use futures::StreamExt as _;
-use key::{ItemHash, Recipe};
+use key::{ItemHash, ItemRules, Part, Recipe};
 use quorate_core::error::{Error, Kind};
 use quorate_core::retry::Backoff;
 use quorate_core::types::Name;
 use quorate_work_queue::files::BlobError;
 use quorate_work_queue::machine::{
     Blob, CacheAction, CacheKey, CacheLookup, CacheNote, Completion, Failure, Item, Lease, RunId,
-    StageInfo,
+    Stage, StageInfo,
 };
 use quorate_work_queue::{Context, Queue};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Once, OnceLock};
 
 /// Maximum number of runs whose stages a worker remembers.
 const RUNS_MAX: usize = 64;
@@ -42,17 +43,36 @@ const NO_ITEM: &str = "none";
 
 /// What the cluster stores about a stage in a run.
 struct StoredStage {
-    /// The run, the version of its pipeline, and the name of the stage.
-    id: (RunId, u64, Name),
-    is_cached: bool,
-    times: InputTimes,
+    /// The run, the version of its pipeline, the hash of its environment, and the name of the stage.
+    id: (RunId, u64, u64, Name),
+    stored: Stage,
+    item_rules: ItemRules,
     params: BTreeMap<String, String>,
-    files: BTreeMap<String, Blob>,
+    locale: Locale,
     recipe: Recipe,
     hashes: Arc<ScriptHashes>,
+    dependencies: Tracker,
+    /// Whether a job has run without a change of the named data, which shows that the command does not write it.
+    keeps_data: AtomicBool,
+    /// The part of the first recipe for that data.
+    first_data: OnceLock<String>,
+    /// The log says once why the jobs run.
+    explained: Once,
     /// The reference to the list of the run, and that list once a job has needed it.
     absent_list: Option<Blob>,
     absent: tokio::sync::OnceCell<Option<AbsentFiles>>,
+}
+
+impl StoredStage {
+    fn is_cached(&self) -> bool {
+        self.stored.cache == Some(true)
+    }
+
+    fn explain(&self, reason: &str) {
+        let (run, .., stage) = &self.id;
+        self.explained
+            .call_once(|| tracing::info!(%run, %stage, reason, "jobs are not taken from the cache"));
+    }
 }
 
 /// How a job continues.
@@ -108,9 +128,16 @@ impl Cache {
         let image = Box::pin(self.place.image(info.run))
             .await
             .map_err(engine_failure)?;
-        let item = match stage.is_cached && !image.is_unpinned {
-            true => self.item_hash(lease, info, stage.times).await,
-            false => Ok(None),
+        let unreadable = |error| io_failure("cannot read the scripts")(error).uncounted();
+        let recent = stage.dependencies.get(Freshness::Recent).await;
+        let recent = recent.map_err(unreadable)?;
+        if let Some(gap) = &recent.gap {
+            stage.explain(gap);
+        }
+        let item = if stage.is_cached() && !image.is_unpinned && recent.gap.is_none() {
+            self.item_hash(lease, info, stage.item_rules).await
+        } else {
+            Ok(None)
         };
         let item = match item {
             Err(failure) if failure.is_release() => return Err(failure),
@@ -118,18 +145,23 @@ impl Cache {
             item => item.unwrap_or_default(),
         };
         let scripts = stage.hashes.snapshot(Some(info.run)).await;
-        let scripts = scripts
-            .map_err(io_failure("cannot read the scripts"))
-            .map_err(Failure::uncounted)?;
+        let scripts = scripts.map_err(unreadable)?;
+        let recipe = stage.recipe.with(&scripts, &recent, &image.content);
+        stage
+            .first_data
+            .get_or_init(|| recipe.hash_of(Part::Data).to_owned());
         let has_key = item.is_some();
-        let key = CacheKey {
-            item: item.unwrap_or_else(|| key::marked(NO_ITEM, stage.times)),
-            recipe: stage.recipe.with(&scripts, &image.content).text(),
+        let mut key = CacheKey {
+            item: item.unwrap_or_else(|| key::marked(NO_ITEM, stage.item_rules.times)),
+            recipe: recipe.text(),
         };
         if has_key && !info.forced {
             let found = self.look_up(&key, &lease.queue, info).await;
+            if let Some(other) = &found.other_recipe {
+                stage.explain(recipe.change_from(other));
+            }
             if let Some(hit) = Box::pin(self.hit(found, &stage, lease)).await?
-                && replay(hit.items, info, context).await
+                && replay(hit.items, info, context).await?
             {
                 let note = CacheNote {
                     key,
@@ -142,18 +174,24 @@ impl Cache {
                 }));
             }
         }
+        // The job reads the present files, so its key must have those.
+        let dependencies = stage.dependencies.get(Freshness::Verified).await;
+        let dependencies = dependencies.map_err(unreadable)?;
+        key.recipe = stage.recipe.with(&scripts, &dependencies, &image.content).text();
+        let is_stored = has_key && dependencies.gap.is_none();
         Ok(Decision::Run(Box::new(KeyedJob {
             stage,
             key,
             scripts,
+            dependencies,
             image,
             files: OnceLock::new(),
-            recorder: has_key.then(Recorder::default),
+            recorder: is_stored.then(Recorder::default),
         })))
     }
 
     async fn stage(&self, info: &StageInfo) -> Result<Arc<StoredStage>, Error> {
-        let id = (info.run, info.version, info.name.clone());
+        let id = (info.run, info.version, info.environment, info.name.clone());
         // The other slots wait here, instead of sending the same requests.
         let mut known = self.stages.lock().await;
         if let Some(stage) = known.iter().find(|it| it.id == id) {
@@ -176,14 +214,22 @@ impl Cache {
         };
         let params = key::params(stage, &run.params);
         let scripts = self.hashes.scripts.with_modules(stage);
+        let hashes = scripts.map_or_else(|| Arc::clone(&self.hashes), ScriptHashes::new);
+        let locale = Locale::of_run(run.environment.as_ref(), &self.config).await;
+        let pipeline = (&info.pipeline, &stored.spec);
+        let subject = Subject::with_scripts(pipeline, stage, hashes.scripts.clone(), &run.params);
         let stage = Arc::new(StoredStage {
             id,
-            is_cached: stage.cache == Some(true),
-            times: InputTimes::of(stage),
-            recipe: Recipe::new(&info.pipeline, stage, &params, &self.config),
+            stored: stage.clone(),
+            item_rules: ItemRules::of(stage),
+            recipe: Recipe::new(&info.pipeline, stage, &params, &self.config, &locale),
             params,
-            files: stage.stored_files.clone(),
-            hashes: scripts.map_or_else(|| Arc::clone(&self.hashes), ScriptHashes::new),
+            locale,
+            hashes,
+            dependencies: Tracker::new(subject),
+            keeps_data: AtomicBool::new(false),
+            first_data: OnceLock::new(),
+            explained: Once::new(),
             absent_list: run.absent_files,
             absent: tokio::sync::OnceCell::new(),
         });
@@ -196,13 +242,13 @@ impl Cache {
         &self,
         lease: &mut Lease,
         info: &StageInfo,
-        times: InputTimes,
+        rules: ItemRules,
     ) -> Result<Option<Arc<str>>, Failure> {
         let blobs = self.queue.required_blobs().ok();
         let mut item = new_item(lease.payload.clone(), lease.payload_is_json);
         item.inputs = lease.inputs.clone();
         item.labels = lease.labels.clone();
-        let mut hash = ItemHash::new(&info.name, times, &mut item, blobs).await?;
+        let mut hash = ItemHash::new(&info.name, rules, &mut item, blobs).await?;
         lease.inputs = item.inputs;
         if info.kind.combines() {
             let mut items = self.queue.job_items(lease.job).boxed();
@@ -253,6 +299,9 @@ impl Cache {
         if let Some(stored) = &found.entry
             && let Some(items) = entry::verify(stored, blobs).await?
         {
+            if !self.may_use(stage, stored, &items) {
+                return Ok(None);
+            }
             return Ok(Some(Hit {
                 action: CacheAction::Reuse,
                 done: Completion::default(),
@@ -263,6 +312,10 @@ impl Cache {
             return Ok(None);
         };
         entry::unless_unusable(self.restore(&stored, stage, lease).await)
+    }
+
+    fn may_use(&self, stage: &StoredStage, done: &Completion, items: &[Item]) -> bool {
+        entry::objection(&stage.stored, self.config.asks_for_cache, done, items).is_none()
     }
 
     async fn restore(
@@ -280,7 +333,7 @@ impl Cache {
         };
         let described = entry::describe(stored, Some(blobs)).await?;
         let Some((mut done, mut items)) =
-            described.filter(|(done, items)| absent.covers(done, items))
+            described.filter(|(done, items)| absent.covers(done, items) && self.may_use(stage, done, items))
         else {
             return Ok(None);
         };
@@ -299,15 +352,18 @@ impl Cache {
     }
 }
 
-/// Emits the items of an entry that earlier attempts have not emitted. Returns false if the job has to run.
-async fn replay(mut items: Vec<Item>, info: &StageInfo, context: &Context) -> bool {
-    let emitted = info.emitted as usize;
-    if items.len() < emitted {
-        return false;
+/// Emits the items of an entry. Returns false if the job has to run, because earlier attempts have emitted more.
+async fn replay(items: Vec<Item>, info: &StageInfo, context: &Context) -> Result<bool, Failure> {
+    if items.len() < info.emitted as usize {
+        return Ok(false);
     }
-    items.drain(..emitted);
-    // The cluster refuses items whose files a cleanup has just deleted. It then ignores the command's copies of the earlier ones.
-    items.is_empty() || context.emit(info.emitted, items).await.is_ok()
+    if !items.is_empty() {
+        let emitted = context.emit(0, items).await;
+        // A cleanup may have just deleted their files, which the next attempt finds out.
+        let uncounted = |failure: Failure| if failure.retry { failure.uncounted() } else { failure };
+        emitted.map_err(|error| uncounted(emit::refused(&error)))?;
+    }
+    Ok(true)
 }
 
 /// Waits before a query is repeated, or returns its error if that is final.

@@ -2,11 +2,10 @@
 
 use super::{Forecast, Job};
 use crate::agent::cache::changes::Ingredients;
-use crate::agent::cache::key::{self, ItemHash, Part, Recipe};
+use crate::agent::cache::key::{self, ItemHash, ItemRules, Part, Recipe};
 use crate::agent::cache::{absent, entry};
-use crate::agent::files::InputTimes;
-use crate::agent::scripts::{ScriptHashes, Scripts};
-use crate::agent::{Config, JobExecutor, pinned_digest};
+use crate::agent::scripts::{Freshness, ScriptHashes, Scripts, Subject, Tracker};
+use crate::agent::{Config, JobExecutor, Locale, pinned_digest};
 use quorate_core::error::{Code, Error};
 use quorate_core::types::Name;
 use quorate_work_queue::Queue;
@@ -26,7 +25,9 @@ pub(super) enum Prediction {
     Restored(Completion, Vec<Item>),
     /// The job runs, because the cache has its item only with another recipe. These are the own recipe and that one.
     Changed(Box<Recipe>, Arc<str>),
-    /// The reason why the job runs.
+    /// The reason why the job runs although it has run before.
+    Repeats(&'static str),
+    /// Any other reason why the job runs.
     Runs(&'static str),
 }
 
@@ -36,9 +37,10 @@ pub(super) struct StageLookup<'a> {
     pipeline: &'a Name,
     stage: &'a Stage,
     is_forced: bool,
+    asks_for_cache: bool,
     recipe: Recipe,
-    /// Why the image makes all jobs run.
-    image_reason: Option<&'static str>,
+    /// Why the image or the dependencies make all jobs run.
+    reason: Option<&'static str>,
     /// The parts that only the workers know. They are assumed to be as at the last use of each item.
     unknown: Vec<Part>,
     remade: Option<&'a BTreeSet<Arc<str>>>,
@@ -79,8 +81,10 @@ impl<'a> StageLookup<'a> {
         let hashes = ScriptHashes::new(Scripts::of_stage(stage, forecast.dir, &config.env));
         let mut unknown: Vec<Part> = Vec::new();
         if forecast.env.is_none() {
-            unknown.extend([Part::Programs, Part::Variables, Part::Options]);
-            unknown.extend(hashes.scripts.may_be_elsewhere().then_some(Part::Scripts));
+            unknown.extend([Part::Programs, Part::Variables, Part::Options, Part::Packages, Part::Data]);
+            if hashes.scripts.may_be_elsewhere() {
+                unknown.extend([Part::Scripts, Part::Modules]);
+            }
             unknown.extend((!stage.is_runnable()).then_some(Part::Command));
         }
         let (mut digest, mut image_reason) = ("", None);
@@ -101,30 +105,44 @@ impl<'a> StageLookup<'a> {
         }
         let scripts = hashes.snapshot(None).await.unwrap_or_default();
         let params = key::params(stage, forecast.params);
-        let recipe = Recipe::new(forecast.pipeline, stage, &params, &config).with(&scripts, digest);
+        let pipeline = (forecast.pipeline, forecast.spec);
+        let mut subject = Subject::with_scripts(pipeline, stage, hashes.scripts.clone(), forecast.params);
+        if forecast.env.is_none() {
+            subject = subject.only_modules();
+        }
+        let dependencies = Tracker::new(subject).get(Freshness::Searched).await;
+        let dependencies = dependencies.unwrap_or_default();
+        let gap = dependencies.gap.as_ref().map(|_| "no key can cover what it reads");
+        let locale = Locale::of_host();
+        let recipe = Recipe::new(forecast.pipeline, stage, &params, &config, locale);
+        let recipe = recipe.with(&scripts, &dependencies, digest);
         let ingredients = Ingredients {
             pipeline: forecast.pipeline,
             stage,
             params: &params,
             config: &config,
+            locale,
             scripts: &scripts,
+            dependencies: &dependencies,
         };
         forecast.recipes.remember(&recipe, &ingredients);
+        let mut of_workers = forecast.spec_of_workers.stages.iter();
         Self {
             queue: forecast.queue,
             pipeline: forecast.pipeline,
             stage,
             is_forced,
+            asks_for_cache: of_workers.any(|own| own.name == stage.name && own.asks_for_cache()),
             // No entry has empty parts, so the first query returns the last recipe.
             recipe: recipe.adopt(&unknown, ""),
-            image_reason,
+            reason: image_reason.or(gap),
             unknown,
             remade: forecast.remade,
         }
     }
 
     pub(super) async fn predict(&self, job: &Job) -> Result<Prediction, Error> {
-        let reason = match (self.image_reason, self.queue, &self.stage.queue) {
+        let reason = match (self.reason, self.queue, &self.stage.queue) {
             _ if self.stage.cache != Some(true) => "the stage has no cache",
             _ if self.is_forced => "forced by --from",
             (Some(reason), ..) => reason,
@@ -137,7 +155,8 @@ impl<'a> StageLookup<'a> {
 
     async fn look_up(&self, queue: &Queue, name: &Name, job: &Job) -> Result<Prediction, Error> {
         let unavailable = |error: BlobError| Error::new(Code::DeadlineExceeded, error.to_string());
-        let item = match self.item_hash(queue, job).await {
+        let rules = ItemRules::of(self.stage);
+        let item = match self.item_hash(queue, job, rules).await {
             Ok(Some(item)) => item,
             Ok(None) => return Ok(Prediction::Runs("an input has no hash")),
             Err(error @ BlobError::Unavailable { .. }) => return Err(unavailable(error)),
@@ -160,7 +179,8 @@ impl<'a> StageLookup<'a> {
         if let Some(stored) = &found.entry
             && let Some(items) = entry::verify(stored, blobs).await.map_err(unavailable)?
         {
-            return Ok(Prediction::Cached(stored.clone(), items));
+            let objection = self.objection(stored, &items);
+            return Ok(objection.unwrap_or_else(|| Prediction::Cached(stored.clone(), items)));
         }
         let reason = match (&found.entry, blobs) {
             (None, _) => "its result has left the cache",
@@ -170,7 +190,7 @@ impl<'a> StageLookup<'a> {
         let Some(stored) = found.entry.or(found.evicted) else {
             return Ok(match found.other_recipe {
                 Some(other) => Prediction::Changed(Box::new(recipe), other),
-                None => Prediction::Runs(NEW_INPUT),
+                None => Box::pin(self.without_entry(queue, name, job)).await,
             });
         };
         if let Some(remade) = self.remade
@@ -180,12 +200,37 @@ impl<'a> StageLookup<'a> {
                 absent::within_attempt(file).is_some() && !remade.contains(&file.sha256)
             })
         {
-            return Ok(Prediction::Restored(done, items));
+            let objection = self.objection(&done, &items);
+            return Ok(objection.unwrap_or(Prediction::Restored(done, items)));
         }
         Ok(Prediction::Runs(reason))
     }
 
-    async fn item_hash(&self, queue: &Queue, job: &Job) -> Result<Option<Arc<str>>, BlobError> {
+    fn objection(&self, done: &Completion, items: &[Item]) -> Option<Prediction> {
+        entry::objection(self.stage, self.asks_for_cache, done, items).map(Prediction::Repeats)
+    }
+
+    /// Explains a job whose item is in no entry. Version 0.1.3 had another key for an item with a large result.
+    async fn without_entry(&self, queue: &Queue, name: &Name, job: &Job) -> Prediction {
+        let items = job.combined.iter().chain([&job.own.item]);
+        let mut files = items.flat_map(|item| &item.inputs);
+        let old_rules = ItemRules {
+            lacked_large_results: false,
+            ..ItemRules::of(self.stage)
+        };
+        if files.any(is_value_or_command_result)
+            && let Ok(Some(item)) = self.item_hash(queue, job, old_rules).await
+        {
+            let recipe = Arc::default();
+            let found = queue.cache_entry(self.pipeline, name, CacheKey { item, recipe }).await;
+            if found.is_ok_and(|found| found.other_recipe.is_some()) {
+                return Prediction::Repeats("an earlier version has not given it a large result.json");
+            }
+        }
+        Prediction::Runs(NEW_INPUT)
+    }
+
+    async fn item_hash(&self, queue: &Queue, job: &Job, rules: ItemRules) -> Result<Option<Arc<str>>, BlobError> {
         let (mut item, blobs) = (job.own.item.clone(), queue.required_blobs().ok());
         // A worker loads a large payload before it computes the key.
         let has_value = match self.stage.http {
@@ -199,8 +244,7 @@ impl<'a> StageLookup<'a> {
                 .map_err(BlobError::Request)?;
             item.payload_is_json = !item.payload.is_empty();
         }
-        let times = InputTimes::of(self.stage);
-        let mut hash = ItemHash::new(&self.stage.name, times, &mut item, blobs).await?;
+        let mut hash = ItemHash::new(&self.stage.name, rules, &mut item, blobs).await?;
         for item in &job.combined {
             if !hash.combine(item.clone(), blobs).await? {
                 return Ok(None);

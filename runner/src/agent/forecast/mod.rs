@@ -34,10 +34,12 @@ pub struct Forecast<'a> {
     pub pipeline: &'a Name,
     /// The checked definition. Its stored files need only their hashes.
     pub spec: &'a PipelineSpec,
+    /// The definition as this process has read it. Only that one shows which stages say `cache = true`.
+    pub spec_of_workers: &'a PipelineSpec,
     /// The directory of the pipeline file.
     pub dir: &'a Path,
-    /// The [variables](super::Config::env) of the workers, if they run on this host. Otherwise, their variables, options and
-    /// programs count as unchanged, and so do the scripts of a stage if this host has none of them.
+    /// The [variables](super::Config::env) of the workers, if they run on this host. Otherwise, their variables, options,
+    /// programs, packages and data count as unchanged, and so do the scripts of a stage if this host has none of them.
     pub env: Option<&'a [(OsString, OsString)]>,
     /// Whether those workers give files to their endpoints.
     pub has_http_files: bool,
@@ -63,8 +65,6 @@ pub struct Outlook {
     /// The number of cached jobs whose files are gone, and those files by their hashes.
     pub restored: u64,
     pub absent: BTreeMap<Arc<str>, Blob>,
-    /// The stages other than filters and splitters in which a job passes nothing on.
-    pub silent_stages: BTreeSet<Name>,
     /// Whether a job follows one that runs, so that its key is unknown.
     pub has_unknown_keys: bool,
     /// The hashes of the files of the jobs that run, and of those that are cached.
@@ -77,6 +77,8 @@ pub struct Outlook {
 pub struct ResultItem {
     pub stage: Name,
     pub item: Item,
+    /// The index of the input from which it comes. It has no meaning after a stage that combines all inputs.
+    pub input: Option<u32>,
     /// If false, a job has yet to make it, and only the labels are valid.
     pub is_known: bool,
 }
@@ -147,7 +149,7 @@ impl Job {
     /// Returns the items that the job passes on.
     fn products(&self, stage: &Stage, prediction: Prediction) -> Vec<Product> {
         let (items, routes) = match prediction {
-            Prediction::Runs(_) | Prediction::Changed(..) => (vec![Item::default()], None),
+            Prediction::Runs(_) | Prediction::Repeats(_) | Prediction::Changed(..) => (vec![Item::default()], None),
             Prediction::Cached(done, emitted) | Prediction::Restored(done, emitted) => {
                 let handover = *done.handover.unwrap_or_default();
                 let items = if handover.drop || stage.emits || !emitted.is_empty() {
@@ -253,6 +255,7 @@ impl Forecast<'_> {
                 .results
                 .extend(results.into_iter().map(|result| ResultItem {
                     stage: stage.name.clone(),
+                    input: result.path.first().copied(),
                     item: result.item,
                     is_known: result.is_known,
                 }));
@@ -372,11 +375,7 @@ impl Tally<'_> {
             let predictions = try_join_all(lookups).await?;
             for (job, prediction) in group.iter().zip(predictions) {
                 self.count(job, &prediction);
-                let passed_on = job.products(stage, prediction);
-                if passed_on.is_empty() && !stage.kind.filters_or_routes() {
-                    self.outlook.silent_stages.insert(stage.name.clone());
-                }
-                products.extend(passed_on);
+                products.extend(job.products(stage, prediction));
             }
         }
         Ok(products)
@@ -401,6 +400,10 @@ impl Tally<'_> {
                         .extend(self.recipes.changes(recipe, other));
                 }
                 Some(recipe.change_from(other))
+            }
+            Prediction::Repeats(reason) => {
+                self.forecast.changes.insert((*reason).to_owned());
+                Some(*reason)
             }
             Prediction::Runs(reason) => Some(*reason),
         };

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// How long the jobs of a run share one search for scripts, which costs more than the rest of a cache hit.
-const SEARCH_VALID: Duration = Duration::from_secs(1);
+pub(super) const SEARCH_VALID: Duration = Duration::from_secs(1);
 
 /// The scripts of a command at one time, each with its stamp and a text that identifies its content.
 pub(in crate::agent) type Snapshot = Vec<(Script, Stamp, String)>;

@@ -1,23 +1,33 @@
 //! The scripts and programs that a command names. Their contents are a part of its key in the cache. Those with a relative path are
-//! also placed in the directory of each attempt, because the command runs there.
+//! also placed in the directory of each attempt, because the command runs there. [`Dependencies`] has what they load and read.
 
 mod copy;
+mod data;
+mod dependencies;
 mod hashes;
 mod modules;
+mod named;
+mod packages;
 mod programs;
+mod project;
 mod shell;
+mod tracker;
 mod words;
 
+pub(crate) use dependencies::{Dependencies, DependencyKind, Subject};
 pub(super) use hashes::{ScriptHashes, Snapshot};
-pub(crate) use modules::undeclared_modules;
-pub(crate) use shell::has_unchecked_pipe;
+pub(super) use project::ProjectScripts;
+pub(crate) use project::project_scripts;
+pub(super) use tracker::{Freshness, Tracker};
 
 use super::workdir::RESERVED;
+use modules::Search;
+use named::NamedPaths;
 use programs::Programs;
 use quorate_work_queue::internal::blocking;
 use quorate_work_queue::machine::Stage;
 use shell::ShellScript;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
@@ -81,9 +91,12 @@ impl Script {
 pub(super) struct Scripts {
     candidates: Vec<Script>,
     programs: Programs,
-    arguments: Vec<String>,
+    command: Vec<String>,
+    env: Vec<(OsString, OsString)>,
     dir: PathBuf,
     has_image: bool,
+    /// Whether the worker itself runs in that image.
+    is_inside: bool,
 }
 
 impl Scripts {
@@ -114,13 +127,19 @@ impl Scripts {
                 names.push(word);
             }
         }
+        // The target of `cp "$WORK_INPUT" /site/app.js` is no script.
+        let mut named = NamedPaths::new(env);
+        named.add_script(&ShellScript::of_command(command), dir);
+        candidates.retain(|script| script.is_relative() || !named.writes(&script.path));
         let search_path = variable("PATH", env).unwrap_or_default();
         Self {
             candidates,
             programs: Programs::new(names, &search_path),
-            arguments: arguments.to_vec(),
+            command: command.to_vec(),
+            env: env.to_vec(),
             dir: dir.to_owned(),
             has_image: false,
+            is_inside: false,
         }
     }
 
@@ -140,7 +159,13 @@ impl Scripts {
             self.programs = Programs::default();
         }
         self.has_image = true;
+        self.is_inside = is_inside;
         self
+    }
+
+    /// Whether an absolute path means the same to the command as to this process.
+    fn sees_host(&self) -> bool {
+        !self.has_image || self.is_inside
     }
 
     /// Adds the declared files that look like scripts, if there are any. A script imports the worker's own copy of such a module, which
@@ -203,12 +228,26 @@ impl Scripts {
         ))
     }
 
-    /// Returns the scripts that the directory of an attempt needs. A stored pipeline without an edition has only those with a slash. Its
-    /// shell text gets no directory, because it may create one with that name.
+    /// Returns the scripts and the modules that the directory of an attempt needs. A stored pipeline without an edition has no modules.
     pub(super) async fn to_place(&self, is_edition_2: bool) -> Vec<Script> {
+        let mut scripts = self.named_to_place(is_edition_2).await;
+        if is_edition_2 {
+            let command = self.clone();
+            let modules = blocking(move || {
+                let search = Search::run(&command, &command.find(), &BTreeMap::new());
+                Ok(dependencies::modules_to_place(&search, command.has_image))
+            });
+            scripts.extend(modules.await.unwrap_or_default());
+        }
+        scripts
+    }
+
+    /// Like [`Self::to_place`], without the modules. A stored pipeline without an edition has only the scripts with a slash. Its shell
+    /// text gets no directory, because it may create one with that name.
+    pub(super) async fn named_to_place(&self, is_edition_2: bool) -> Vec<Script> {
         let relative = self.candidates.iter().filter(|it| {
             let is_plain =
-                self.arguments.contains(&it.word) || normalized(&it.word).iter().count() == 1;
+                self.command.contains(&it.word) || normalized(&it.word).iter().count() == 1;
             it.is_relative()
                 && !it.leaves_directory()
                 && (is_edition_2 || (is_plain && it.word.contains('/')))
@@ -282,12 +321,19 @@ pub fn script_paths(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> 
     paths.filter(|path| seen.insert(path.clone())).collect()
 }
 
-/// Returns the regular files and the patterns that the command of a checked stage names, and whose changes no key covers. They are neither
-/// scripts, nor declared, nor targets of a redirection, nor files of the kernel, nor the names of programs.
+/// Returns the files next to the pipeline file that the command of a checked stage names by relative paths, and that its jobs lack.
+/// They are neither scripts, nor modules, nor declared, nor targets of a redirection, nor the names of programs.
 pub fn undeclared_files(stage: &Stage, dir: &Path, env: &[(OsString, OsString)]) -> Vec<PathBuf> {
+    let command = Scripts::of_stage(stage, dir, env);
+    let scripts = command.find();
+    let search = Search::run(&command, &scripts, &stage.params);
+    if !search.named.dirs.is_empty() {
+        return Vec::new();
+    }
     let declared = stage.files.iter().map(|path| dir.join(path));
-    let known = declared.chain(script_paths(stage, dir, env));
-    let mut known = Vec::from_iter(known.filter_map(|path| path.canonicalize().ok()));
+    let loaded = scripts.into_iter().map(|script| script.path);
+    let known = declared.chain(loaded).chain(search.files.into_keys());
+    let mut known: Vec<PathBuf> = known.filter_map(|path| path.canonicalize().ok()).collect();
     let mut found = Vec::new();
     let mut arguments = stage.command.get(1..).unwrap_or_default().to_vec();
     let mut script = ShellScript::default();
@@ -296,25 +342,16 @@ pub fn undeclared_files(stage: &Stage, dir: &Path, env: &[(OsString, OsString)])
         arguments[index - 1].clone_from(&script.without_comments);
     }
     for word in words(&arguments) {
-        let path = expand(&word, env).unwrap_or_else(|| normalized(dir.join(&word)));
+        let path = normalized(dir.join(&word));
         // `PATH` finds such a program, and not the file with the same name that is next to the pipeline file.
-        let is_program = !word.contains(['/', '$'])
+        let is_program = !word.contains('/')
             && (script.runs(&word) || (path.extension().is_none() && is_executable(&path)));
-        // An absolute pattern stands for its directory. The root is no such directory, because `"$DIR"/*` has the word `/*`.
-        let parent = Path::new(&word)
-            .parent()
-            .filter(|it| word.contains('*') && it.has_root() && it.parent().is_some());
-        let is_kernel = ["/dev", "/proc", "/sys"]
-            .iter()
-            .any(|it| Path::new(&word).starts_with(it));
-        let is_in_image = stage.image.is_some() && word.starts_with(['/', '~', '$']);
-        if !is_kernel
+        if !word.starts_with('/')
             && !is_program
-            && !is_in_image
             && !is_reserved(&word)
-            && (path.is_file() || parent.is_some())
-            && let Ok(real) = parent.unwrap_or(&path).canonicalize()
-            && !known.iter().any(|it| real.starts_with(it))
+            && path.is_file()
+            && let Ok(real) = path.canonicalize()
+            && !known.iter().any(|known| real.starts_with(known))
         {
             known.push(real);
             found.push(path);
@@ -375,12 +412,7 @@ mod tests {
             ("echo ü -> a.py; python3 a.py", Some("a.py"), None),
             ("# don't\nsh './my b.sh'", Some("my b.sh"), None),
             ("x movie=data.txt:a", None, Some("data.txt")),
-            ("x $TOOLS/../data.txt", None, Some("bin/../data.txt")),
-            (
-                &format!("x \"$A\"/* {}/bin/*", dir.display()),
-                None,
-                Some("bin/*"),
-            ),
+            ("x $TOOLS/../data.txt", None, None),
             ("sh my\\ b.sh", Some("my b.sh"), None),
             ("cat refs/logo /proc/version|tool", Some("bin/tool"), None),
             ("\"${TOOLS}/tool\"", Some("bin/tool"), None),
@@ -397,6 +429,9 @@ mod tests {
                 "{text}"
             );
         }
+        let upload = ["sh", "-c", "cp x $TOOLS/tool"].map(String::from);
+        let scripts = Scripts::new(&upload, dir, &env).find();
+        assert!(scripts.iter().all(|script| script.word == "sh"));
         let command = ["python3".to_owned(), "../a.py".to_owned()];
         assert!(
             Scripts::new(&command, &dir.join("bin"), &[])

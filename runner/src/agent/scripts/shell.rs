@@ -1,6 +1,5 @@
-//! Splits a shell script into its commands, as far as warnings need that. It accepts any text, and no key depends on it.
+//! Splits a shell script into its commands, as far as the search for dependencies needs that. It accepts any text.
 
-use quorate_work_queue::machine::Stage;
 use std::path::Path;
 
 const SHELLS: [&str; 6] = ["ash", "bash", "dash", "ksh", "sh", "zsh"];
@@ -8,18 +7,10 @@ const SHELLS: [&str; 6] = ["ash", "bash", "dash", "ksh", "sh", "zsh"];
 const KEYWORDS: [&str; 9] = [
     "!", "{", "do", "elif", "else", "if", "then", "until", "while",
 ];
+/// The commands whose arguments can be assignments.
+const DECLARATIONS: [&str; 5] = ["declare", "env", "export", "local", "readonly"];
 /// Maximum number of nested substitutions, each of which needs room on the stack.
 const DEPTH_MAX: usize = 32;
-
-/// Whether the `shell` of a stage has a pipe that hides the failure of a command.
-pub(crate) fn has_unchecked_pipe(stage: &Stage) -> bool {
-    let script = ShellScript::parse(stage.script_for(Stage::SHELL).unwrap_or_default());
-    let sets_pipefail = |words: &Vec<String>| {
-        let is_option = |pair: &[String]| pair[0].starts_with('-') && pair[1] == "pipefail";
-        words[0] == "set" && words.windows(2).any(is_option)
-    };
-    script.has_pipe && !script.commands.iter().any(sets_pipefail)
-}
 
 /// Whether a program is a shell.
 pub(super) fn is_shell(program: &str) -> bool {
@@ -38,24 +29,60 @@ pub(super) fn script_index(command: &[String]) -> Option<usize> {
 /// The parts of a script, including those in its substitutions.
 #[derive(Debug, Default)]
 pub(super) struct ShellScript {
-    /// The words of each command, from its name on. They have no quotes, and each substitution of a command is `$()`.
+    /// The words of each command, from its name on, without its redirections. They have no quotes, and each substitution of a
+    /// command is `$()`.
     pub(super) commands: Vec<Vec<String>>,
+    /// The name and the value of each variable that the script sets.
+    pub(super) assignments: Vec<(String, String)>,
+    /// The words after `<`, and those after `>`.
+    pub(super) read: Vec<String>,
+    pub(super) written: Vec<String>,
+    pub(super) here_documents: Vec<String>,
     pub(super) without_comments: String,
-    has_pipe: bool,
 }
 
 impl ShellScript {
     pub(super) fn parse(text: &str) -> Self {
+        let mut script = Self::default();
+        script.add_text(text, 0);
+        script
+    }
+
+    /// Returns the script that consists of one command.
+    pub(super) fn of_command(command: &[String]) -> Self {
+        let mut script = Self::default();
+        script.add_command(command.to_vec(), 0);
+        script
+    }
+
+    fn add_text(&mut self, text: &str, depth: usize) {
         let mut parser = Parser {
             rest: text,
             uncopied: text,
             here_documents: Vec::new(),
-            depth: 0,
-            script: Self::default(),
+            depth,
+            script: self,
         };
         parser.commands(None);
         parser.script.without_comments += parser.uncopied;
-        parser.script
+    }
+
+    /// Adds a command, and the script that it passes to a shell.
+    fn add_command(&mut self, mut words: Vec<String>, depth: usize) {
+        let shell = words.iter().position(|word| is_shell(word));
+        let index = shell.and_then(|shell| Some(shell + script_index(&words[shell..])?));
+        let text = index.filter(|_| depth < DEPTH_MAX).map(|index| words.remove(index));
+        if words.first().is_some_and(|name| DECLARATIONS.contains(&name.as_str())) {
+            let assignments = words.iter().filter_map(|word| assignment(word));
+            self.assignments.extend(assignments);
+            words.retain(|word| assignment(word).is_none());
+        }
+        if !words.is_empty() {
+            self.commands.push(words);
+        }
+        if let Some(text) = text {
+            self.add_text(&text, depth + 1);
+        }
     }
 
     /// Whether a command has this name.
@@ -71,7 +98,7 @@ struct Parser<'a> {
     /// The last lines of the here-documents that begin after the current line.
     here_documents: Vec<String>,
     depth: usize,
-    script: ShellScript,
+    script: &'a mut ShellScript,
 }
 
 impl Parser<'_> {
@@ -83,12 +110,17 @@ impl Parser<'_> {
         while let Some(next) = self.rest.chars().next() {
             if next == '#' {
                 self.comment();
-            } else if self.skip("<<<") || self.skip("\\\n") || self.skip(">|") || self.skip(">&") {
+            } else if self.skip("<<<") || self.skip("\\\n") {
                 continue;
             } else if self.skip("<<-") || self.skip("<<") {
-                self.rest = self.rest.trim_start_matches([' ', '\t']);
-                let last_line = self.word(end);
+                let last_line = self.operand(end);
                 self.here_documents.push(last_line);
+            } else if [">>", ">|", ">&", ">", "<>"].iter().any(|sign| self.skip(sign)) {
+                let target = self.operand(end);
+                self.script.written.push(target);
+            } else if self.skip("<&") || self.skip("<") {
+                let source = self.operand(end);
+                self.script.read.push(source);
             } else if self.skip(";;") {
                 self.finish(&mut words);
                 is_pattern = true;
@@ -97,13 +129,12 @@ impl Parser<'_> {
             } else if is_operator(next) || Some(next) == end {
                 self.next();
                 match next {
-                    ' ' | '\t' | '<' | '>' => continue,
+                    ' ' | '\t' => continue,
                     '(' | '|' if is_pattern => continue,
                     ')' if is_pattern => is_pattern = false,
                     _ if Some(next) == end => break,
                     '(' => self.nested(|parser| parser.commands(Some(')'))),
-                    '|' => self.script.has_pipe = true,
-                    '\n' => self.skip_here_documents(),
+                    '\n' => self.read_here_documents(),
                     _ => {}
                 }
                 self.finish(&mut words);
@@ -114,18 +145,33 @@ impl Parser<'_> {
                 } else if word == "in" && words.len() == 2 && words[0] == "case" {
                     self.finish(&mut words);
                     is_pattern = true;
-                } else if !is_pattern && (!words.is_empty() || !precedes_name(&word)) {
-                    words.push(word);
+                } else if !is_pattern {
+                    self.add_word(word, &mut words);
                 }
             }
         }
         self.finish(&mut words);
     }
 
-    fn finish(&mut self, words: &mut Vec<String>) {
-        if !words.is_empty() {
-            self.script.commands.push(std::mem::take(words));
+    /// Adds the word that has just been read to those of its command, unless it is something else.
+    fn add_word(&mut self, word: String, words: &mut Vec<String>) {
+        let is_descriptor = self.rest.starts_with(['<', '>']) && word.parse::<u8>().is_ok();
+        let is_keyword = words.is_empty() && KEYWORDS.contains(&word.as_str());
+        if let Some(assignment) = assignment(&word).filter(|_| words.is_empty()) {
+            self.script.assignments.push(assignment);
+        } else if !is_descriptor && !is_keyword {
+            words.push(word);
         }
+    }
+
+    fn finish(&mut self, words: &mut Vec<String>) {
+        self.script.add_command(std::mem::take(words), self.depth);
+    }
+
+    /// Reads the word after the sign of a redirection.
+    fn operand(&mut self, end: Option<char>) -> String {
+        self.rest = self.rest.trim_start_matches([' ', '\t']);
+        self.word(end)
     }
 
     fn comment(&mut self) {
@@ -135,9 +181,17 @@ impl Parser<'_> {
         self.uncopied = self.rest;
     }
 
-    fn skip_here_documents(&mut self) {
+    fn read_here_documents(&mut self) {
         for last_line in std::mem::take(&mut self.here_documents) {
-            while !self.rest.is_empty() && self.until('\n').trim_start_matches('\t') != last_line {}
+            let mut text = String::new();
+            while !self.rest.is_empty() {
+                let line = self.until('\n');
+                if line.trim_start_matches('\t') == last_line {
+                    break;
+                }
+                text.extend([line, "\n"]);
+            }
+            self.script.here_documents.push(text);
         }
     }
 
@@ -214,67 +268,46 @@ fn is_operator(character: char) -> bool {
     " \t\n;&|()<>".contains(character)
 }
 
-/// Whether a word at the beginning of a command is a keyword or an assignment.
-fn precedes_name(word: &str) -> bool {
-    KEYWORDS.contains(&word) || word.contains('=')
+/// Splits a word of the form `NAME=VALUE`.
+fn assignment(word: &str) -> Option<(String, String)> {
+    let (name, value) = word.split_once('=')?;
+    let is_name = !name.is_empty() && name.chars().all(is_in_name);
+    is_name.then(|| (name.to_owned(), value.to_owned()))
+}
+
+/// Whether the name of a variable can have a character.
+pub(super) fn is_in_name(character: char) -> bool {
+    character.is_ascii_alphanumeric() || character == '_'
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::types::Name;
-    use quorate_work_queue::machine::StageKind;
-
-    fn is_reported(script: &str) -> bool {
-        let mut stage = Stage::new(Name::new("a").unwrap(), StageKind::Map);
-        stage.command = ["sh", "-eu", "-c", script].map(String::from).into();
-        has_unchecked_pipe(&stage)
-    }
 
     #[test]
-    fn a_pipe_is_found_wherever_it_runs() {
+    fn a_command_is_found_wherever_it_runs() {
         for script in [
-            "a|b",
-            "a || b 2>&1 |\n c",
+            "a || c 2>&1 |\n b",
             "echo \"it's $(a | b)\"",
             "n=`a | b`",
-            "(a | b)",
-            "echo $(($(a) + 1)) ${#n} a#b | c",
-            "# don't\na | b",
-            "cat <<E | b\nx\nE",
-            "cat <<-'E'\n\tit's\n\tE\na | b",
-            "case $1 in a|b) c | d ;; esac",
-            "case $1 in a) b ;; esac | c",
-            "n=$(case $1 in a) b; esac); c | d",
-            "set +o pipefail; a | b",
-            "echo set -o pipefail | b",
+            "(a; >x X=1 b)",
+            "# don't\nb",
+            "cat <<-'E'\n\tit's\n\tE\nb",
+            "case $1 in a|c) b ;; esac",
+            "diff <(a) <(b)",
+            "flock x sh -c 'a; b'",
         ] {
-            assert!(is_reported(script), "{script}");
+            assert!(ShellScript::parse(script).runs("b"), "{script}");
         }
-    }
-
-    #[test]
-    fn other_bars_are_no_pipes() {
-        for script in [
-            "a || b",
-            "grep 'a|b' \"c|$(d \"e|f\")\" g\\|h",
-            "a # b | c",
-            "a >| b",
-            "echo $((1 | (2 << 3))) ${a%|*}",
-            "cat <<E <<\"F\"\na | b\nE\nc | d\nF\n",
-            "case $1 in a|b) c ;; (d | e) f ;;\n# g\n*.h|*.i)\n j\nesac",
-            "if a; then case $(b) in\nc|d) case $1 in e|f) ;; esac ;; g|h) ;; esac; fi",
-            "set -euo pipefail; a | b",
-            "(set -o pipefail) 2>/dev/null && set -o pipefail\na | b",
-        ] {
-            assert!(!is_reported(script), "{script}");
+        for script in ["a 'x; b' # b", "cat <<E\nb\nE", "case $1 in a|b) c ;; esac"] {
+            assert!(!ShellScript::parse(script).runs("b"), "{script}");
         }
     }
 
     #[test]
     fn incomplete_and_deep_scripts_end() {
-        for part in ["$(", "(", "\"`", "'", "<<", "${", "\\", ")", "ü#", "`<<`"] {
-            assert!(!is_reported(&part.repeat(10_001)), "{part}");
+        for part in ["$(", "(", "\"`", "'", "<<", "${", "\\", ")", "ü#", "`<<`", ">", "sh -c "] {
+            assert!(!ShellScript::parse(&part.repeat(10_001)).runs("b"), "{part}");
         }
     }
 }

@@ -1,27 +1,34 @@
-//! Finds the modules that the scripts of a stage load, and that no key covers.
+//! Follows a command to all that it loads: modules, the programs that its scripts start, and the directories of packages.
 //!
-//! A script that is copied into the directory of a job lacks such a module there. One that runs in its own place finds it, and
-//! its cached results outlast a change. The search reads the text of the scripts, so it misses a name that a script computes.
+//! The search reads the text of the scripts, so it misses a name that a script computes. In doubt, a file counts.
 
+mod commands;
 mod node;
 mod python;
 mod sourced;
 
-use super::{Lookup, Script, Scripts, shell};
-use quorate_work_queue::machine::Stage;
-use std::collections::BTreeSet;
-use std::ffi::{OsStr, OsString};
+use super::named::{NamedPaths, program_name};
+use super::packages::{self, NODE_MODULES};
+use super::shell::{self, ShellScript};
+use super::{Lookup, Script, Scripts, normalized};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ffi::OsStr;
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
-/// Maximum number of files that are read for one stage, and of the bytes of each. Each run repeats the search.
-const FILES_MAX: usize = 1_000;
-const BYTES_MAX: u64 = 1 << 20;
-/// The directories of package managers, and those of the system. Nobody corrects a module there.
-const PACKAGE_DIRS: [&str; 3] = ["dist-packages", "node_modules", "site-packages"];
-const SYSTEM_ROOTS: [&str; 7] = ["/bin", "/etc", "/lib", "/nix", "/opt", "/sbin", "/usr"];
+/// Maximum number of files that are followed for one stage. Each is examined after each job.
+pub(super) const FILES_MAX: usize = 5_000;
+/// Maximum number of bytes that are read of each file, and of its first line.
+const BYTES_MAX: u64 = 16 << 20;
+const FIRST_LINE_BYTES_MAX: u64 = 512;
+/// The directories of package managers, whose packages count with their versions.
+const PACKAGE_DIRS: [&str; 3] = ["dist-packages", NODE_MODULES, "site-packages"];
+/// The directories of the system, whose updates keep the cache.
+const SYSTEM_ROOTS: [&str; 8] = [
+    "/bin", "/lib", "/nix", "/sbin", "/usr/bin", "/usr/lib", "/usr/sbin", "/usr/share",
+];
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Language {
     Node,
     Python,
@@ -29,142 +36,280 @@ enum Language {
 }
 
 impl Language {
-    /// Returns the language that the extension of a file names, or else its first line.
-    fn of(path: &Path, text: &str) -> Option<Self> {
+    /// Returns the language that the extension of a file names, or else its `#!` line.
+    fn of(path: &Path, interpreter: &[String]) -> Option<Self> {
         match path.extension().and_then(OsStr::to_str) {
             Some("cjs" | "js" | "mjs" | "ts") => return Some(Self::Node),
             Some("py") => return Some(Self::Python),
             Some("bash" | "sh") => return Some(Self::Shell),
             _ => {}
         }
-        let first_line = text.strip_prefix("#!")?.lines().next()?;
-        first_line.split([' ', '/']).find_map(|word| match word {
+        interpreter.iter().find_map(|word| match program_name(word) {
             "node" | "nodejs" => Some(Self::Node),
-            _ if word.starts_with("python") => Some(Self::Python),
-            _ => shell::is_shell(word).then_some(Self::Shell),
+            name if packages::is_python(name) => Some(Self::Python),
+            name => shell::is_shell(name).then_some(Self::Shell),
         })
     }
 }
 
+/// How a job reaches a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reach {
+    /// From its own directory, which therefore needs a copy.
+    Copy,
+    /// In the place of the file.
+    InPlace,
+    /// Through a variable or an installation, so that each host can find another file.
+    Host,
+}
+
 /// A file that a job loads.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Module {
     path: PathBuf,
-    /// The script that has loaded it, directly or not. It is `None` for a file that runs as a program.
+    reach: Reach,
+    /// The directory of the script that has loaded it, directly or not. It is `None` for a file that runs as a program.
     main: Option<(PathBuf, Language)>,
 }
 
-/// Returns the undeclared modules of a checked stage. Their paths start at `dir`, the directory of the pipeline file, or are
-/// absolute if they are outside of it.
-pub(crate) fn undeclared_modules(
-    stage: &Stage,
-    dir: &Path,
-    env: &[(OsString, OsString)],
-) -> Vec<PathBuf> {
-    let Ok(project) = Path::new(".").join(dir).canonicalize() else {
-        return Vec::new();
-    };
-    let scripts = Scripts::of_stage(stage, dir, env).find();
-    let own = scripts.iter().filter(|script| is_own(script, &project));
-    let loaded = loaded_by(own.map(|script| &script.path), &project);
+/// All that a command loads.
+#[derive(Debug)]
+pub(super) struct Search {
+    /// The real path of the directory of the pipeline.
+    pub(super) project: PathBuf,
+    pub(super) named: NamedPaths,
+    /// The scripts and the modules, by the paths with which they are loaded.
+    pub(super) files: BTreeMap<PathBuf, Reach>,
+    pub(super) package_dirs: BTreeSet<PathBuf>,
+    /// The `node_modules` that the directory of a job needs.
+    pub(super) linked_dirs: BTreeSet<PathBuf>,
+    /// The real directory of each copied script that is a link, and the directory of its copy.
+    links: Vec<(PathBuf, PathBuf)>,
+    /// Where Python looks for modules, besides the directory of the main script.
+    python_roots: BTreeSet<(PathBuf, Reach)>,
+    pending: VecDeque<Module>,
+    seen: BTreeSet<Module>,
+}
 
-    let declared = stage.files.iter().map(|path| dir.join(path));
-    let covered = declared.chain(scripts.into_iter().map(|script| script.path));
-    let covered: Vec<PathBuf> = covered
-        .filter_map(|path| path.canonicalize().ok())
-        .collect();
-    let mut undeclared = Vec::new();
-    for (real, path) in loaded {
-        // A declared directory also covers the targets of the links in it.
-        let is_covered = |known: &PathBuf| real.starts_with(known) || path.starts_with(known);
-        if !covered.iter().any(is_covered) {
-            let relative = path.strip_prefix(&project).or(real.strip_prefix(&project));
-            undeclared.push(relative.unwrap_or(&real).to_owned());
+impl Search {
+    /// Follows a command with these scripts. It stops after more than [`FILES_MAX`] files.
+    pub(super) fn run(command: &Scripts, scripts: &[Script], params: &BTreeMap<String, String>) -> Self {
+        let project = Path::new(".").join(&command.dir);
+        let mut search = Self {
+            project: project.canonicalize().unwrap_or(project),
+            named: NamedPaths::new(&command.env).with_params(params),
+            files: BTreeMap::new(),
+            package_dirs: BTreeSet::new(),
+            linked_dirs: BTreeSet::new(),
+            links: Vec::new(),
+            python_roots: BTreeSet::new(),
+            pending: VecDeque::new(),
+            seen: BTreeSet::new(),
+        };
+        for script in scripts {
+            search.add_script(script);
         }
-    }
-    undeclared.sort();
-    undeclared
-}
-
-/// Whether a script is the user's own. `PATH` mostly finds installed programs.
-fn is_own(script: &Script, project: &Path) -> bool {
-    let is_from_path = script.lookup == Lookup::Environment && !script.word.contains(['/', '$']);
-    let is_in_project = || {
-        script
-            .path
-            .canonicalize()
-            .is_ok_and(|real| real.starts_with(project))
-    };
-    !is_from_path || is_in_project()
-}
-
-/// Returns these scripts and all that they load, each with its real path and the one by which it is loaded.
-fn loaded_by<'a>(
-    scripts: impl Iterator<Item = &'a PathBuf>,
-    project: &Path,
-) -> Vec<(PathBuf, PathBuf)> {
-    let scripts = scripts.filter_map(|path| std::path::absolute(path).ok());
-    let mut pending: Vec<Module> = scripts.map(|path| Module { path, main: None }).collect();
-    let mut seen = BTreeSet::new();
-    let mut loaded = Vec::new();
-    while let Some(module) = pending.pop().filter(|_| loaded.len() < FILES_MAX) {
-        if let Ok(real) = module.path.canonicalize()
-            && real.is_file()
-            && !is_installed(&real, project)
-            && seen.insert(real.clone())
+        let mut words = command.command.clone();
+        // The agent starts a program with a relative path in its place.
+        if let Some(program) = words.first_mut().filter(|word| word.contains('/') && !command.has_image) {
+            *program = search.project.join(&*program).to_string_lossy().into_owned();
+        }
+        search.follow_shell(&ShellScript::of_command(&words));
+        while let Some(module) = search.pending.pop_front()
+            && search.files.len() <= FILES_MAX
         {
-            pending.extend(module.imports(&real).unwrap_or_default());
-            // `files` takes no path with `..`.
-            let is_plain = !module.path.iter().any(|name| name == "..");
-            let path = if is_plain { module.path } else { real.clone() };
-            loaded.push((real, super::normalized(path)));
+            search.visit(&module);
+        }
+        search
+    }
+
+    /// Returns the path of a script of the command, as [`Self::files`] has it.
+    pub(super) fn path_of(&self, script: &Script) -> PathBuf {
+        let is_in_project = script.lookup != Lookup::Environment && !script.word.starts_with('/');
+        if is_in_project {
+            return cleaned(&self.project.join(&script.word));
+        }
+        cleaned(&script.path)
+    }
+
+    /// Returns the path of a file in the directory of a job, if it can have one.
+    pub(super) fn place_of(&self, path: &Path) -> Option<PathBuf> {
+        let mut links = self.links.iter();
+        let next_to_link = links.find_map(|(real, dir)| Some(dir.join(path.strip_prefix(real).ok()?)));
+        next_to_link.or_else(|| Some(path.strip_prefix(&self.project).ok()?.to_owned()))
+    }
+
+    fn add_script(&mut self, script: &Script) {
+        let path = self.path_of(script);
+        let reach = match script.lookup {
+            Lookup::Relative | Lookup::Copied => Reach::Copy,
+            Lookup::Direct => Reach::InPlace,
+            Lookup::Environment => Reach::Host,
+        };
+        if reach == Reach::Copy
+            && let Some(real) = path.canonicalize().ok().filter(|real| *real != path)
+        {
+            let dir = normalized(&script.word).with_file_name("");
+            self.links.push((real.with_file_name(""), dir));
+        }
+        self.add(&path, reach, None);
+    }
+
+    fn add(&mut self, path: &Path, reach: Reach, main: Option<(PathBuf, Language)>) {
+        let path = cleaned(path);
+        let module = Module { path, reach, main };
+        if !self.seen.insert(module.clone()) {
+            return;
+        }
+        // A sourced file can set the variables that lead to other modules.
+        if matches!(module.main, Some((_, Language::Shell))) {
+            self.pending.push_front(module);
+        } else {
+            self.pending.push_back(module);
         }
     }
-    loaded
-}
 
-fn is_installed(real: &Path, project: &Path) -> bool {
-    let own = real.strip_prefix(project).unwrap_or(real);
-    let is_package = |name| PACKAGE_DIRS.iter().any(|dir| name == *dir);
-    own.iter().any(is_package) || SYSTEM_ROOTS.iter().any(|root| own.starts_with(root))
-}
+    fn visit(&mut self, module: &Module) {
+        let real = module.path.canonicalize().unwrap_or_default();
+        if !real.is_file() || self.named.writes(&module.path) {
+            return;
+        }
+        let environment = packages::environment_of(&module.path);
+        if let Some(prefix) = environment {
+            self.add_prefix(prefix);
+        }
+        let own = real.strip_prefix(&self.project).unwrap_or(&real);
+        if own.iter().any(|name| PACKAGE_DIRS.iter().any(|dir| name == *dir)) {
+            let outermost = real.ancestors().filter(|dir| dir.ends_with(NODE_MODULES)).last();
+            self.package_dirs.extend(outermost.map(Path::to_owned));
+            return;
+        }
+        let named = module.path.strip_prefix(&self.project).unwrap_or(&module.path);
+        if SYSTEM_ROOTS.iter().any(|root| own.starts_with(root) || named.starts_with(root)) {
+            return;
+        }
+        let reach = self.files.entry(module.path.clone()).or_insert(module.reach);
+        *reach = module.reach.min(*reach);
 
-impl Module {
-    /// Returns the files that this one may load. They need not exist.
-    fn imports(&self, real: &Path) -> Option<Vec<Self>> {
-        let mut bytes = Vec::new();
-        let file = std::fs::File::open(real).ok()?;
-        file.take(BYTES_MAX).read_to_end(&mut bytes).ok()?;
-        let text = String::from_utf8_lossy(&bytes);
-        let (main, language) = match &self.main {
-            Some(main) => main.clone(),
-            None => (real.to_owned(), Language::of(real, &text)?),
+        let Some((main, language)) = module.main.clone().or_else(|| self.start(&real)) else {
+            return;
         };
-        let mut programs = Vec::new();
-        let modules = match language {
-            Language::Node => node::imports(&text, real.parent()?),
-            Language::Python => {
-                // Python follows a link to the main script, but not one to a module.
-                let own = if self.main.is_some() {
-                    &self.path
-                } else {
-                    real
-                };
-                python::imports(&text, own.parent()?, main.parent()?)
+        // The shell scripts of an environment, such as `activate`, only describe that environment.
+        if language == Language::Shell && environment.is_some() {
+            return;
+        }
+        let text = read(&real, BYTES_MAX);
+        let dir = real.with_file_name("");
+        match language {
+            Language::Node => self.follow_node(&text, &dir, module.reach),
+            Language::Shell => self.follow_shell_file(&text, [&dir, &main], module.reach),
+            // Python follows a link to the main script, but not one to a module.
+            Language::Python if module.main.is_some() => {
+                self.follow_python(&text, [&module.path.with_file_name(""), &main], module.reach);
             }
-            Language::Shell => {
-                let dirs = [real.parent()?, main.parent()?];
-                let neighbors = sourced::neighbors(&text, &dirs);
-                programs = neighbors.programs;
-                neighbors.sourced
-            }
-        };
-        let modules = modules.into_iter().map(|path| Self {
-            path,
-            main: Some((main.clone(), language)),
-        });
-        let programs = programs.into_iter().map(|path| Self { path, main: None });
-        Some(modules.chain(programs).collect())
+            Language::Python => self.follow_python(&text, [&dir, &main], module.reach),
+        }
     }
+
+    /// Follows the interpreter of a program. Returns its directory and its language, if it is a script in a known one.
+    fn start(&mut self, real: &Path) -> Option<(PathBuf, Language)> {
+        let start = read(real, FIRST_LINE_BYTES_MAX);
+        let line = start.strip_prefix("#!").and_then(|text| text.lines().next());
+        let words = line.unwrap_or_default().split_whitespace();
+        let interpreter: Vec<String> = words.map(str::to_owned).collect();
+        for word in &interpreter {
+            self.add_interpreter(word);
+        }
+        Some((real.with_file_name(""), Language::of(real, &interpreter)?))
+    }
+
+    /// `dirs` are the directories of the module and of the main script.
+    fn follow_python(&mut self, text: &str, [dir, main]: [&Path; 2], reach: Reach) {
+        for root in python::added_roots(text, dir) {
+            self.python_roots.insert((cleaned(&root), reach));
+        }
+        let names = python::imported_names(text);
+        let mut roots = vec![(main.to_owned(), reach)];
+        roots.extend(self.python_roots.iter().cloned());
+        for name in &names {
+            let is_relative = name.starts_with('.');
+            for (root, of_root) in &roots[..if is_relative { 1 } else { roots.len() }] {
+                for path in python::resolve(name, dir, root) {
+                    self.add(&path, *of_root, Some((main.to_owned(), Language::Python)));
+                }
+            }
+        }
+    }
+
+    fn follow_node(&mut self, text: &str, dir: &Path, reach: Reach) {
+        let main = Some((PathBuf::new(), Language::Node));
+        if let Some(manifest) = node::manifest_with_type(dir) {
+            self.add(&manifest, reach, main.clone());
+        }
+        for name in node::imports(text) {
+            if let Some(path) = node::resolve(name, dir) {
+                self.add(&path, reach, main.clone());
+                continue;
+            }
+            let near = dir.ancestors().map(|dir| dir.join(NODE_MODULES));
+            let mut dirs = near.chain(self.named.search_path("NODE_PATH"));
+            let Some(package) = node::package_of(name) else {
+                continue;
+            };
+            let Some(installed) = dirs.find(|dir| dir.join(package).is_dir()) else {
+                continue;
+            };
+            // A package of the same workspace is a link to its sources.
+            let real = installed.join(package).canonicalize().unwrap_or_default();
+            if !real.iter().any(|name| name == NODE_MODULES) {
+                self.named.add_path(&real);
+            }
+            if reach == Reach::Copy {
+                self.linked_dirs.insert(installed.clone());
+            }
+            self.package_dirs.insert(installed);
+        }
+    }
+
+    fn follow_shell_file(&mut self, text: &str, dirs: [&Path; 2], reach: Reach) {
+        let script = ShellScript::parse(text);
+        let neighbors = sourced::neighbors(&script, &dirs);
+        for path in neighbors.sourced {
+            self.add(&path, reach, Some((dirs[1].to_owned(), Language::Shell)));
+        }
+        for path in neighbors.programs {
+            self.add(&path, reach, None);
+        }
+        // An installed script names the directories of its installation, which are no data.
+        let is_installed = reach == Reach::Host && !dirs[0].starts_with(&self.project);
+        let before = is_installed.then(|| self.named.clone());
+        self.follow_shell(&script);
+        if let Some(before) = before {
+            self.named = before;
+        }
+    }
+}
+
+/// Returns the beginning of a file, or nothing if it cannot be read.
+fn read(path: &Path, bytes_max: u64) -> String {
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path);
+    let _best_effort = file.and_then(|file| file.take(bytes_max).read_to_end(&mut bytes));
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Returns an absolute path without `.` and `..`.
+fn cleaned(path: &Path) -> PathBuf {
+    let mut clean = PathBuf::new();
+    for component in path.components() {
+        if component == Component::ParentDir {
+            clean = clean.canonicalize().unwrap_or(clean);
+            clean.pop();
+        } else {
+            clean.push(component);
+        }
+    }
+    clean
 }
 
 #[cfg(test)]

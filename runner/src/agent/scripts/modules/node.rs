@@ -1,13 +1,38 @@
-//! The relative paths that JavaScript passes to `require` and `import`.
+//! The names that JavaScript passes to `require` and `import`.
 
 use std::path::{Path, PathBuf};
 
 /// What Node appends to a path to find its file.
 const SUFFIXES: [&str; 6] = ["", ".js", ".json", ".ts", "/index.js", "/index.ts"];
 
-/// Returns the files that a module in `dir` loads.
-pub(super) fn imports(mut text: &str, dir: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
+/// Returns the file for a name that is a path. A relative one starts at `dir`.
+pub(super) fn resolve(name: &str, dir: &Path) -> Option<PathBuf> {
+    let mut paths = SUFFIXES.iter().map(|end| dir.join(format!("{name}{end}")));
+    paths.find(|path| is_path(name) && path.is_file())
+}
+
+/// Returns the package in a name such as `@scope/package/file`, unless the name is a path.
+pub(super) fn package_of(name: &str) -> Option<&str> {
+    let slash = name.match_indices('/').nth(usize::from(name.starts_with('@')));
+    let package = &name[..slash.map_or(name.len(), |(index, _)| index)];
+    Some(package).filter(|_| !is_path(name) && !name.is_empty())
+}
+
+fn is_path(name: &str) -> bool {
+    name.starts_with(['.', '/'])
+}
+
+/// Returns the `package.json` for the modules in `dir`, if it says how Node reads them.
+pub(super) fn manifest_with_type(dir: &Path) -> Option<PathBuf> {
+    let mut paths = dir.ancestors().map(|dir| dir.join("package.json"));
+    let path = paths.find(|path| path.is_file())?;
+    let manifest: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).ok()?).ok()?;
+    (manifest["type"] == "module").then_some(path)
+}
+
+/// Returns the names that a module loads.
+pub(super) fn imports(mut text: &str) -> Vec<&str> {
+    let mut names = Vec::new();
     // The code since the last string, without comments.
     let mut code = String::new();
     while let Some(next) = text.chars().next() {
@@ -18,19 +43,14 @@ pub(super) fn imports(mut text: &str, dir: &Path) -> Vec<PathBuf> {
         } else if "'\"`".contains(next) {
             let string;
             (string, text) = split_string(&text[1..], next);
-            if expects_module(&code) && (string.starts_with("./") || string.starts_with("../")) {
-                let mut paths = SUFFIXES
-                    .iter()
-                    .map(|end| dir.join(format!("{string}{end}")));
-                files.extend(paths.find(|path| path.is_file()));
-            }
+            names.extend(expects_module(&code).then_some(string));
             code.clear();
         } else {
             code.push(next);
             text = &text[next.len_utf8()..];
         }
     }
-    files
+    names
 }
 
 /// Whether the string after this code names a module.

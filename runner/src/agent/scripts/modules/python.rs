@@ -1,5 +1,6 @@
 //! The `import` statements of Python.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The modules that the interpreter has before it searches the directory of a script, so that a neighbor cannot replace them.
@@ -16,27 +17,36 @@ const BUILT_IN: [&str; 10] = [
     "time",
 ];
 
-/// Returns the files that a module in `dir` imports. `root` is the directory of the main script.
-pub(super) fn imports(text: &str, dir: &Path, root: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for statement in code(text).split(['\n', ';', ':']) {
-        for name in imported_names(statement) {
-            let absolute = name.trim_start_matches('.');
-            let parts: Vec<&str> = absolute.split('.').collect();
-            let start = match name.len() - absolute.len() {
-                0 => Some(root).filter(|_| !BUILT_IN.contains(&parts[0])),
-                dots => dir.ancestors().nth(dots - 1),
-            };
-            if let Some(start) = start {
-                files.extend(resolve(start, &parts));
-            }
-        }
+/// Returns the dotted names that a module imports.
+pub(super) fn imported_names(text: &str) -> BTreeSet<String> {
+    let code = code(text);
+    code.split(['\n', ';', ':']).flat_map(names_in).collect()
+}
+
+/// Returns the directories that a module in `dir` may add to `sys.path`: its own, the one above, and the strings on such a line.
+pub(super) fn added_roots(text: &str, dir: &Path) -> Vec<PathBuf> {
+    let mut roots = Vec::new();
+    for line in text.lines().filter(|line| line.contains("sys.path")) {
+        let strings: PathBuf = line.split(['\'', '"']).skip(1).step_by(2).collect();
+        roots.extend(dir.ancestors().take(2).map(|dir| dir.join(&strings)));
     }
-    files
+    roots.retain(|root| root.is_dir());
+    roots
+}
+
+/// Returns the files that a module in `dir` runs when it imports a name, if Python searches the directory `root`.
+pub(super) fn resolve(name: &str, dir: &Path, root: &Path) -> Vec<PathBuf> {
+    let absolute = name.trim_start_matches('.');
+    let parts: Vec<&str> = absolute.split('.').collect();
+    let start = match name.len() - absolute.len() {
+        0 => Some(root).filter(|_| !BUILT_IN.contains(&parts[0])),
+        dots => dir.ancestors().nth(dots - 1),
+    };
+    start.map_or_else(Vec::new, |start| files_of(start, &parts))
 }
 
 /// Returns the dotted names in a statement. `from a import b` has `a.b`, because `b` can be a module.
-fn imported_names(statement: &str) -> Vec<String> {
+fn names_in(statement: &str) -> Vec<String> {
     let statement = statement.trim_start();
     let (package, list) = if let Some(list) = statement.strip_prefix("import ") {
         (String::new(), list)
@@ -56,7 +66,7 @@ fn imported_names(statement: &str) -> Vec<String> {
 }
 
 /// Returns the files that the import of a dotted name runs: those of its packages, and that of its module.
-fn resolve(start: &Path, parts: &[&str]) -> Vec<PathBuf> {
+fn files_of(start: &Path, parts: &[&str]) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut path = start.to_owned();
     for part in parts {
@@ -67,6 +77,8 @@ fn resolve(start: &Path, parts: &[&str]) -> Vec<PathBuf> {
             files.push(package);
         } else if module.is_file() {
             files.push(module);
+            break;
+        } else if !path.is_dir() {
             break;
         }
     }

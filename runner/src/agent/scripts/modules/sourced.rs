@@ -15,8 +15,7 @@ pub(super) struct Neighbors {
 }
 
 /// Returns the neighbors of a script. Variables are not followed: each is assumed to be one of `dirs`, unless the worker sets it.
-pub(super) fn neighbors(text: &str, dirs: &[&Path]) -> Neighbors {
-    let script = ShellScript::parse(text);
+pub(super) fn neighbors(script: &ShellScript, dirs: &[&Path]) -> Neighbors {
     let leaves_job = script
         .commands
         .iter()
@@ -36,7 +35,7 @@ pub(super) fn neighbors(text: &str, dirs: &[&Path]) -> Neighbors {
             let path = if is_own_variable(word) {
                 after_variables(word)
             } else {
-                Some(word.as_str()).filter(|_| leaves_job || word.starts_with('/'))
+                Some(word.as_str()).filter(|_| leaves_job && !word.starts_with('/'))
             };
             if let Some(path) = path {
                 list.extend(dirs.iter().map(|dir| dir.join(path)));
