@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct EndpointFlags {
-    /// Give an HTTP endpoint the files of a command; headers such as Work-Input-Dir name paths in the work directory
+    /// Give an HTTP endpoint the files of a command; headers such as Work-Input-Dir name paths in the work directory; a local run always does
     #[arg(long)]
     http_files: bool,
     /// Send the bearer token in this file to an HTTP endpoint
     #[arg(long, value_name = "FILE")]
     http_token_file: Option<PathBuf>,
-    /// Do not slow down after ten responses in a row with 401, 403, 404, 405 or 408
+    /// An HTTP endpoint reports bad jobs with 401, 403, 404 or the like: make them dead, and do not slow down
     #[arg(long)]
     http_no_backoff: bool,
 }

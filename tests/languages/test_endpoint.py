@@ -58,20 +58,20 @@ def https_needs_a_known_authority(stack, quorate):
     assert done.get("result") == {"authorization": "Bearer secret"} and not done.get("result_base64"), done
 
 
-def a_local_run_repeats_its_jobs_with_files(stack, quorate):
+def a_local_run_gives_files_by_default(stack, quorate):
     Path("p.toml").write_text(f'[[stages]]\nname = "upper"\nhttp = "http://127.0.0.1:{serve(stack)}/"\n')
     Path("Müller.txt").write_text("abc")
     command = [quorate, "pipeline", "run", "p.toml", "--local", "Müller.txt"]
-    run(*command)
-    run(*command, "--http-files", "--to", "out")
-    assert [path.read_text() for path in Path("out").rglob("*upper.txt")] == ["ABC"]
+    for out, options in (("default", []), ("explicit", ["--http-files"])):
+        run(*command, *options, "--to", out)
+        assert [path.read_text() for path in Path(out).rglob("*upper.txt")] == ["ABC"]
     assert "--local" in run(quorate, "pipeline", "run", "p.toml", "Müller.txt", "--http-files", code=2)
     assert "--http-files" in run(quorate, "work", "q", "--http-files", "--", "true", code=2)
 
 
 def main():
     quorate = Path(sys.argv[1]).resolve()
-    for test in (https_needs_a_known_authority, a_local_run_repeats_its_jobs_with_files):
+    for test in (https_needs_a_known_authority, a_local_run_gives_files_by_default):
         with ExitStack() as stack:
             stack.enter_context(chdir(stack.enter_context(tempfile.TemporaryDirectory())))
             test(stack, quorate)

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 
-/// An error at the start of an agent. It is always caused by the configuration, and no job was leased.
+/// An error at the start of an agent, or the end of one that cannot work. It is always caused by the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The command does not exist.
@@ -29,6 +29,14 @@ pub enum StartError {
         url: String,
         /// Reason for the rejection.
         why: String,
+    },
+    /// The endpoint of a local run stays unreachable, or refuses its jobs.
+    #[error("the run has stopped, because {url} takes no jobs: {problem}")]
+    EndpointUnusable {
+        /// The endpoint, without its secrets.
+        url: String,
+        /// The last failure, with its remedy.
+        problem: String,
     },
     /// The work directory cannot be used.
     #[error(

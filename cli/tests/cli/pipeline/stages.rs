@@ -10,7 +10,11 @@ fn each_building_block_works_with_three_lines_of_shell() {
     let bench = Bench::new(
         Dev::start(),
         &[
-            stage("emit", "map", &[], r#"seq $n >> "$WORK_EMIT_FILE""#),
+            with(
+                stage("emit", "map", &[], r#"seq $n >> "$WORK_EMIT_FILE""#),
+                "emits",
+                json!(true),
+            ),
             stage("copy", "copier", &["emit"], r#"echo $n > "$result""#),
             with(
                 stage("odd", "filter", &["copy"], "exit $((3 - n % 2 * 3))"),
@@ -128,23 +132,24 @@ fn endpoints_and_plain_workers_serve_stages() {
             };
             let head =
                 format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-type: application/{kind}");
-            write!(stream.get_mut(), "{head}\r\n\r\n{body}").unwrap();
+            let length = format!("content-length: {}", body.len());
+            write!(stream.get_mut(), "{head}\r\n{length}\r\n\r\n{body}").unwrap();
         }
     });
     let http = |name, kind, from: &[&str]| json!({"name": name, "kind": kind, "from": from, "http": url, "queue": "shared"});
     let bench = Bench::new(
         Dev::start(),
         &[
-            http("emit", "map", &[]),
+            with(http("emit", "map", &[]), "emits", json!(true)),
             http("keep", "filter", &["emit"]),
             http("route", "splitter", &["keep"]),
-            json!({"name": "plain", "from": ["route"], "queue": "plain"}),
+            json!({"name": "plain", "from": ["route"], "queue": "plain", "emits": true}),
             http("join", "join", &["plain"]),
         ],
     );
     let script = r#"echo "$(cat "$WORK_ITEM_FILE")0" >> "$WORK_EMIT_FILE""#;
     let _workers = [
-        bench.work(&[]),
+        bench.start("worker.log", &["pipeline", "work", &bench.file]),
         bench.start("plain.log", &["work", "plain", "--", "sh", "-c", script]),
     ];
     bench.start_run(&["0"]);

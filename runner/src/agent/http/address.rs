@@ -16,6 +16,8 @@ pub(super) struct Address {
     pub(super) authority: String,
     /// The value of `Authorization`, if the URL has a user.
     pub(super) credentials: Option<HeaderValue>,
+    /// The password and the query.
+    pub(super) secrets: Vec<String>,
 }
 
 impl Address {
@@ -37,7 +39,11 @@ impl Address {
         if uri.port().is_none() && authority.trim_end_matches(':') != host {
             return Err(bad("its port is not a number up to 65535"));
         }
+        // A user without a password is a token.
+        let password = user.split_once(':').map_or(user, |(_, password)| password);
+        let password = percent_decode_str(password).decode_utf8_lossy();
         Ok(Self {
+            secrets: vec![password.into(), uri.query().unwrap_or_default().to_owned()],
             authority: authority.to_owned(),
             credentials: basic_credentials(user),
             uri,
@@ -69,8 +75,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// Removes what can be credentials or a query from a text that is no valid URL.
-fn without_secrets(url: &str) -> String {
+/// Removes what can be credentials or a query from a text that need not be a valid URL.
+pub(super) fn without_secrets(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
     let from_host = rest.rsplit('@').next().unwrap_or_default();
     let until_query = from_host.split('?').next().unwrap_or_default();

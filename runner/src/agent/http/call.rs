@@ -6,29 +6,33 @@
 
 use super::Endpoint;
 use super::connection::{Connection, innermost};
-use super::response::{self, CallError};
+use super::rejection::{self, Meaning};
+use super::response::{self, Body, CallError, FRAMING_REMEDY, Lines};
+use super::throttle::Verdict;
 use crate::agent::config::ShutdownTimes;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use quorate_core::lock;
 use quorate_work_queue::Context;
 use quorate_work_queue::machine::{Failure, Lease};
 use quorate_work_queue::workers::StopReason;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The longest time for which a slot waits for the response to a stopped request. The application may hang.
 const ABANDONED_MAX: Duration = Duration::from_secs(300);
 
-/// The statuses that say more about the route or its login than about the job.
-const REFUSALS: [u16; 5] = [401, 403, 404, 405, 408];
-const ROUTE_REMEDY: &str = "check the path and --http-token-file";
+/// The first and the longest delay of a job that the endpoint refuses. The other jobs pass it meanwhile, whatever the backoff of
+/// the queue is. The longest lets a job outlast a weekend within its limit of releases.
+const REFUSED_DELAY_FIRST_MS: u64 = 1_000;
+const REFUSED_DELAY_MAX_MS: u64 = 300_000;
 
 /// The request of one attempt. Dropping it closes the connection.
 pub(super) struct Call<'a> {
@@ -52,7 +56,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Sends the request, and returns its response if the status is 2xx.
+    /// Sends the request, and returns its response if the status is 2xx. [`Self::body`] or [`Self::lines`] reads that.
     pub(super) async fn send(
         &mut self,
         request: Request<Full<Bytes>>,
@@ -68,22 +72,92 @@ impl<'a> Call<'a> {
             Ok(response) => response,
             Err(error) => return Err(self.no_response(&error).await),
         };
-        let status = response.status();
-        if status.is_success() {
-            endpoint.note_response(status, None);
+        if response.status().is_success() {
             return Ok(response);
         }
-        let mut failure = response::rejected(response).await;
+        let failure = self.rejected(response).await;
         self.finish();
-        let mut remedy = REFUSALS
-            .contains(&status.as_u16())
-            .then(|| ROUTE_REMEDY.to_owned());
-        if let Some(sharing) = endpoint.sharing_remedy(self.lease, &failure) {
-            failure.error = format!("{}; {sharing}", failure.error).into();
-            remedy = Some(sharing);
-        }
-        endpoint.note_response(status, remedy);
         Err(failure.into())
+    }
+
+    /// Reads the whole body of a response. Fails if it may be incomplete.
+    pub(super) async fn body(&mut self, response: Response<Incoming>) -> Result<Body, CallError> {
+        let body = Body::read(response).await?;
+        self.finish();
+        let sends_content = &self.endpoint.sends_unframed_content;
+        if body.may_be_cut(sends_content.load(Ordering::Relaxed)) {
+            return Err(self.unframed());
+        }
+        if !body.is_framed && !body.bytes.is_empty() {
+            sends_content.store(true, Ordering::Relaxed);
+        }
+        self.endpoint.note_response(Verdict::Regular, "");
+        body.check_type()?;
+        Ok(body)
+    }
+
+    /// Returns the lines of a response. Without framing it fails at once, because no attempt could prove that it has all lines.
+    pub(super) fn lines(&self, response: Response<Incoming>) -> Result<Lines, CallError> {
+        if !response::is_framed(&response) {
+            return Err(self.unframed());
+        }
+        self.endpoint.note_response(Verdict::Regular, "");
+        Ok(Lines::new(response.into_body()))
+    }
+
+    fn unframed(&self) -> CallError {
+        let problem = format!("its response may be incomplete; {FRAMING_REMEDY}");
+        self.endpoint.note_response(Verdict::Suspect, &problem);
+        CallError::Broken(response::unframed())
+    }
+
+    /// Returns the failure for a response whose status is not 2xx, with a remedy if the setup may be at fault.
+    async fn rejected(&mut self, response: Response<Incoming>) -> Failure {
+        let endpoint = self.endpoint;
+        let status = response.status();
+        let meaning = Meaning::of(status, endpoint.config.endpoint.no_backoff);
+        let mut failure = rejection::failure(response, meaning, &endpoint.secrets()).await;
+        let (verdict, remedy) = if let Meaning::Refused(remedy) = meaning {
+            failure.delay_ms = failure.delay_ms.max(Some(self.refused_delay_ms()));
+            let verdict = if self.lease.attempt > 1 {
+                Verdict::RefusedAgain
+            } else {
+                Verdict::Refused
+            };
+            let remedy = format!("{remedy}, or respond with 422 if the job is at fault");
+            (verdict, remedy)
+        } else if let Some(remedy) = self.suspected_remedy(status, &failure) {
+            (Verdict::Suspect, remedy)
+        } else {
+            endpoint.note_response(Verdict::Regular, "");
+            return failure;
+        };
+        failure.error = format!("{}; {remedy}", failure.error).into();
+        endpoint.note_response(verdict, &failure.error);
+        failure
+    }
+
+    /// Returns the remedy for a failure that either the job or the setup can have caused.
+    fn suspected_remedy(&self, status: StatusCode, failure: &Failure) -> Option<String> {
+        let has_inputs = !self.lease.inputs.is_empty() || self.lease.joins.is_some();
+        let lacks_files = has_inputs && !self.endpoint.config.endpoint.has_files;
+        let remedy = match status {
+            StatusCode::BAD_GATEWAY => "check that the application behind the proxy is running",
+            StatusCode::INTERNAL_SERVER_ERROR if lacks_files => {
+                "add --http-files if the application needs the files of the job, and not only their references"
+            }
+            _ => return self.endpoint.sharing_remedy(self.lease, failure),
+        };
+        Some(remedy.to_owned())
+    }
+
+    fn refused_delay_ms(&self) -> u64 {
+        // A local run ends instead, and the next one must not have to wait.
+        if self.endpoint.is_of_local_run() {
+            return REFUSED_DELAY_FIRST_MS;
+        }
+        let factor = 2_u64.saturating_pow(self.lease.attempt.saturating_sub(1));
+        REFUSED_DELAY_MAX_MS.min(REFUSED_DELAY_FIRST_MS.saturating_mul(factor))
     }
 
     /// Keeps the connection for another job. Call it when the body of the response is read.
@@ -97,7 +171,7 @@ impl<'a> Call<'a> {
     fn not_delivered(&self, error: &io::Error) -> CallError {
         let reason = self.endpoint.describe_unreachable(error);
         self.endpoint.note_connection(Some(reason.clone()));
-        lock(&self.endpoint.throttle).block();
+        lock(&self.endpoint.throttle).block(Instant::now());
         Failure::new(reason).uncounted().into()
     }
 

@@ -2,14 +2,13 @@
 
 use super::Endpoint;
 use super::call::Call;
-use super::response::{self, Body, CallError};
+use super::response::{self, Body, CallError, Lines};
 use crate::agent::attempt::{Attempt, PreparedAttempt, has_result};
 use crate::agent::files::io_failure;
 use crate::agent::process::Variables;
 use crate::agent::stage;
 use crate::agent::workdir::{AttemptDir, EMIT, ROUTE};
 use futures::FutureExt as _;
-use hyper::body::Incoming;
 use quorate_work_queue::machine::{Failure, Lease, Settlement, StageKind};
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
@@ -94,15 +93,12 @@ impl Endpoint {
         let request = self.request(attempt.queue, lease, variables).await?;
         let response = call.send(request).await?;
         let emits = lease.stage.as_ref().is_some_and(|stage| stage.kind.emits());
-        let body = if emits && response::has_lines(&response) {
-            write_emit_file(response.into_body(), dir)
-                .await
-                .map(|()| None)
-        } else {
-            Body::read(response).await.map(Some)
-        };
-        call.finish();
-        body
+        if emits && response::has_lines(&response) {
+            write_emit_file(call.lines(response)?, dir).await?;
+            call.finish();
+            return Ok(None);
+        }
+        call.body(response).await.map(Some)
     }
 
     /// Returns the remedy if an error response says that the application cannot open a path in the directory of its attempt.
@@ -122,11 +118,11 @@ impl Endpoint {
 }
 
 /// Copies a response to the emit file, so that its lines and the files of the attempt are numbered together.
-async fn write_emit_file(mut body: Incoming, dir: &AttemptDir) -> Result<(), CallError> {
+async fn write_emit_file(mut lines: Lines, dir: &AttemptDir) -> Result<(), CallError> {
     let file = dir.dir.create_file(EMIT).map_err(io_failure(EMIT))?;
     let mut file = tokio::fs::File::from_std(file);
-    while let Some(part) = response::next_part(&mut body).await? {
-        file.write_all(&part).await.map_err(io_failure(EMIT))?;
+    while let Some(text) = lines.next().await? {
+        file.write_all(&text).await.map_err(io_failure(EMIT))?;
     }
     Ok(file.flush().await.map_err(io_failure(EMIT))?)
 }
@@ -141,13 +137,18 @@ async fn complete(
 ) -> Result<Settlement, Failure> {
     let info = attempt.lease.stage.as_deref();
     let is_splitter = info.is_some_and(|info| info.kind == StageKind::Splitter);
+    let has_routes = is_splitter && dir.dir.open_file(ROUTE).is_ok();
     let handover = match &body {
-        _ if is_splitter && dir.dir.open_file(ROUTE).is_ok() => stage::read_routes(dir).await?,
+        _ if has_routes => stage::read_routes(dir).await?,
         Some(body) if !has_emitted => body.decision(info)?,
         _ => stage::drop_if(true),
     };
     let mut completion = attempt.store_outputs(dir, prefix).await?;
     if let Some(body) = body.filter(|_| !has_result(&completion)) {
+        let has_outputs = !is_splitter && !completion.outputs.is_empty();
+        if !has_emitted && !has_routes && !has_outputs {
+            body.check_as_only_output(info, attempt.emission())?;
+        }
         let adding = body.add_to(attempt.queue, &mut completion);
         attempt.transfer(adding).await?;
     }

@@ -2,9 +2,9 @@
 //!
 //! The body of the request is the payload, and its headers contain the metadata. The status of the response decides the outcome:
 //!
-//! - 2xx completes the job, with the body as the result.
-//! - 429 and 503 return the job to the queue, with a delay of `Retry-After` seconds if given. The job also returns if the
-//!   application does not accept the connection, or does not read the request.
+//! - 2xx completes the job, with the body as the result, unless the body may be incomplete.
+//! - 429 and 503 return the job to the queue, with the delay of `Retry-After` if given. The job also returns if the application
+//!   does not accept the connection, does not read the request, or *refuses* it with a status such as 401 or 404.
 //! - Any other 4xx makes the job dead.
 //! - Everything else is a failed attempt, except a connection that breaks while the agent shuts down.
 //!
@@ -15,28 +15,29 @@ mod call;
 mod connection;
 mod files;
 mod monitor;
+mod rejection;
 mod request;
 mod response;
 mod throttle;
 
 pub(super) use monitor::{Throttled, monitor};
 
-use super::cache::entry::Recorder;
-use super::emit::Outbox;
+use super::cache::KeyedJob;
+use super::emit::{self, Emission, Outbox};
 use super::workdir::job_variables;
 use super::{Config, StartError};
 use address::Address;
 use call::Call;
 use connection::Connections;
-use hyper::StatusCode;
 use quorate_core::lock;
 use quorate_core::token::BearerToken;
 use quorate_work_queue::machine::{Completion, Failure, Lease, Settlement};
 use quorate_work_queue::{Context, Queue};
-use response::{Body, CallError};
+use response::CallError;
 use std::io;
-use std::sync::{Arc, Mutex, Once};
-use throttle::{DelayChange, REFUSALS_MAX, Throttle};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use throttle::{Change, REFUSALS_MAX, Throttle, Verdict};
 use tokio::time::Instant;
 
 /// A valid endpoint, with what the agent knows about its state.
@@ -46,8 +47,8 @@ pub(crate) struct Endpoint {
     token: Option<BearerToken>,
     connections: Connections,
     throttle: Arc<Mutex<Throttle>>,
-    /// The warning that the application does not get the files of its jobs.
-    files_warning: Once,
+    /// Whether a response without framing has had a body. An empty one is then the sign of a crash.
+    sends_unframed_content: AtomicBool,
 }
 
 impl Endpoint {
@@ -60,7 +61,7 @@ impl Endpoint {
             address,
             config: config.clone(),
             throttle: Arc::default(),
-            files_warning: Once::new(),
+            sends_unframed_content: AtomicBool::new(false),
         })
     }
 
@@ -70,15 +71,10 @@ impl Endpoint {
         queue: &Queue,
         lease: &Lease,
         context: &Context,
-        recorder: Option<&Recorder>,
+        keyed: Option<&KeyedJob>,
     ) -> Result<Settlement, Failure> {
-        if !lease.inputs.is_empty() || lease.joins.is_some() {
-            self.files_warning.call_once(|| {
-                tracing::warn!(queue = %lease.queue, "the endpoint gets only references to the inputs of its jobs; for their files, add --http-files");
-            });
-        }
         let mut call = Call::new(self, lease, context);
-        let exchange = Box::pin(self.exchange(&mut call, queue, lease, context, recorder));
+        let exchange = Box::pin(self.exchange(&mut call, queue, lease, context, keyed));
         let responded = tokio::select! {
             completion = exchange => Some(completion),
             () = context.cancelled() => None,
@@ -99,27 +95,49 @@ impl Endpoint {
         queue: &Queue,
         lease: &Lease,
         context: &Context,
-        recorder: Option<&Recorder>,
+        keyed: Option<&KeyedJob>,
     ) -> Result<Completion, CallError> {
         let request = self.request(queue, lease, job_variables(lease)).await?;
         let response = call.send(request).await?;
+        let emission = Emission::of(lease, keyed);
         if let Some(stage) = lease.stage.as_ref().filter(|stage| stage.kind.emits()) {
+            let recorder = keyed.and_then(|job| job.recorder.as_ref());
             let outbox = Outbox::new(context, stage.emitted, recorder);
             if response::has_lines(&response) {
-                let completion = response::emit(response.into_body(), outbox).await?;
+                if emission == Emission::Undeclared {
+                    let cause = "the response has the type application/x-ndjson";
+                    return Err(emit::undeclared(cause).into());
+                }
+                let completion = response::emit(call.lines(response)?, outbox).await?;
                 call.finish();
                 return Ok(completion);
             }
             outbox.finish()?;
         }
-        let body = Body::read(response).await?;
-        call.finish();
+        let body = call.body(response).await?;
+        body.check_as_only_output(lease.stage.as_deref(), emission)?;
         let mut completion = Completion {
             handover: body.decision(lease.stage.as_deref())?.boxed(),
             ..Completion::default()
         };
         body.add_to(queue, &mut completion).await?;
         Ok(completion)
+    }
+
+    /// Whether the agent belongs to a local run, whose options cannot change while it waits.
+    fn is_of_local_run(&self) -> bool {
+        self.config.local_files.is_some()
+    }
+
+    /// Returns the secrets that a request contains.
+    fn secrets(&self) -> Vec<String> {
+        let authorization = self.authorization();
+        let credentials = authorization.as_ref().and_then(|value| {
+            let (_scheme, credentials) = value.to_str().ok()?.split_once(' ')?;
+            Some(credentials.to_owned())
+        });
+        let of_url = self.address.secrets.iter().cloned();
+        credentials.into_iter().chain(of_url).collect()
     }
 
     fn describe_unreachable(&self, error: &io::Error) -> String {
@@ -141,20 +159,25 @@ impl Endpoint {
         }
     }
 
-    /// Notes a response. It has a remedy if its cause is probably the configuration, and not the job.
-    fn note_response(&self, status: StatusCode, remedy: Option<String>) {
+    /// Notes a response. `problem` has the cause and the remedy, unless the response is regular.
+    fn note_response(&self, mut verdict: Verdict, problem: &str) {
+        if verdict == Verdict::Suspect && self.config.endpoint.no_backoff {
+            verdict = Verdict::Regular;
+        }
         let address = &self.address;
-        let is_refusal = remedy.is_some() && !self.config.endpoint.no_backoff;
-        let change = lock(&self.throttle).responded(is_refusal, Instant::now());
+        let change = lock(&self.throttle).responded(verdict, problem, Instant::now());
         match change {
-            Some(DelayChange::Grown(delay)) => tracing::warn!(
-                "{address} has refused at least {REFUSALS_MAX} jobs in a row, the last one with {status}; the worker takes one job in \
-                 {} s; {}, or add --http-no-backoff if the jobs are at fault",
+            Some(Change::FirstRefusal) => {
+                tracing::warn!(
+                    "{address} has refused a job, which returns to the queue: {problem}"
+                );
+            }
+            Some(Change::DelayGrown(delay)) => tracing::warn!(
+                "{address} has failed for at least {REFUSALS_MAX} jobs in a row, so the worker takes one job in {} s: {problem}",
                 delay.as_secs(),
-                remedy.unwrap_or_default(),
             ),
-            Some(DelayChange::Ended) => {
-                tracing::info!("{address} has returned {status}; the worker uses all slots again");
+            Some(Change::DelayEnded) => {
+                tracing::info!("{address} accepts jobs; the worker uses all slots again");
             }
             None => {}
         }

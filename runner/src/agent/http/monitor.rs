@@ -1,6 +1,7 @@
 //! Connects the endpoints of an agent with its readiness and with the number of jobs that it leases.
 
 use super::Endpoint;
+use crate::agent::StartError;
 use async_trait::async_trait;
 use futures::future::join_all;
 use quorate_core::lock;
@@ -40,8 +41,9 @@ impl Handler for Throttled {
 }
 
 /// Runs workers, and meanwhile probes their endpoints. The workers get a channel for their state. `status` receives that state
-/// while all endpoints accept connections, and otherwise the reason why one does not.
-pub(in crate::agent) async fn monitor<F: Future>(
+/// while all endpoints accept connections, and otherwise the reason why one does not. The workers of a local run end with an
+/// error if an endpoint stays unusable, and their jobs return to the queue.
+pub(in crate::agent) async fn monitor<T, F: Future<Output = Result<T, StartError>>>(
     endpoints: &[Arc<Endpoint>],
     status: watch::Sender<ClusterInfo>,
     workers: impl FnOnce(watch::Sender<ClusterInfo>) -> F,
@@ -55,6 +57,24 @@ pub(in crate::agent) async fn monitor<F: Future>(
     tokio::select! {
         output = workers(of_workers.clone()) => output,
         _ = futures::future::join(probing, reporting) => unreachable!("the loops never end"),
+        error = lasting_problem(endpoints) => Err(error),
+    }
+}
+
+/// Waits until an endpoint of a local run has been unusable for too long.
+async fn lasting_problem(endpoints: &[Arc<Endpoint>]) -> StartError {
+    loop {
+        for endpoint in endpoints {
+            if endpoint.is_of_local_run()
+                && let Some(problem) = lock(&endpoint.throttle).lasting_problem(Instant::now())
+            {
+                return StartError::EndpointUnusable {
+                    url: endpoint.address.to_string(),
+                    problem: problem.to_owned(),
+                };
+            }
+        }
+        sleep(CHECK_EVERY).await;
     }
 }
 

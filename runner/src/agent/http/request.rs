@@ -50,8 +50,7 @@ impl Endpoint {
             .header("work-lease-id", lease.id.to_string());
         let mut request = request.body(Full::new(body)).map_err(cannot_create)?;
         let headers = request.headers_mut();
-        let token = self.token.as_ref().map(BearerToken::authorization);
-        if let Some(credentials) = token.or_else(|| self.address.credentials.clone()) {
+        if let Some(credentials) = self.authorization() {
             headers.insert(AUTHORIZATION, credentials);
         }
         for (name, value) in variables {
@@ -69,6 +68,12 @@ impl Endpoint {
         }
         Ok(request)
     }
+
+    /// Returns the value of the header `Authorization`.
+    pub(super) fn authorization(&self) -> Option<HeaderValue> {
+        let token = self.token.as_ref().map(BearerToken::authorization);
+        token.or_else(|| self.address.credentials.clone())
+    }
 }
 
 /// Returns the content type and the body.
@@ -77,7 +82,7 @@ async fn body(queue: &Queue, lease: &Lease) -> Result<(&'static str, Bytes), Fai
     let may_be_json = lease.payload_is_json || lease.stage.is_some();
     Ok(match &lease.stage {
         Some(stage) if stage.kind.combines() => (LINES, manifest::body(queue, lease).await?),
-        // The large `result.json` of a command is not validated when it is stored.
+        // Version 0.1.3 has stored the large `result.json` of a command without validating it.
         _ if may_be_json && is_json(&lease.payload) => ("application/json", lease.payload.clone()),
         _ => ("application/octet-stream", lease.payload.clone()),
     })

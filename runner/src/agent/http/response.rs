@@ -1,21 +1,26 @@
-//! Turns the response of an endpoint into the outcome of its job.
+//! Turns a response with the status 2xx into the result of its job, unless the response may be incomplete.
+//!
+//! A response is *framed* if it has `Content-Length` or chunks. Any other ends with its connection, and so does that of an
+//! application that crashes (RFC 9112, sections 6.3 and 8). Only its content can then prove that it is complete.
 
 use super::connection::innermost;
-use crate::agent::emit::Outbox;
+use crate::agent::emit::{Emission, Outbox};
 use crate::agent::files::{CAPTURED_BYTES_MAX, add_result, is_json};
-use crate::agent::{cause, stage};
+use crate::agent::stage;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
-use hyper::{Response, StatusCode};
+use hyper::Response;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TRANSFER_ENCODING};
+use quorate_core::encoding::without_mark;
 use quorate_work_queue::machine::{
     Completion, Failure, Handover, Settlement, StageInfo, StageKind, limits,
 };
 use quorate_work_queue::{Context, Queue};
+use serde::de::IgnoredAny;
 
-/// Maximum size of the stored body of an error response.
-const ERROR_BODY_MAX: usize = limits::LOG_TAIL_BYTES_MAX;
+/// The remedy for a response that is not framed.
+pub(super) const FRAMING_REMEDY: &str = "send Content-Length or a chunked body";
 /// The content type of a manifest, and of a response whose lines are items.
 pub(super) const LINES: &str = "application/x-ndjson";
 
@@ -45,7 +50,10 @@ impl CallError {
 /// What the content type says about a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BodyType {
-    /// A type of JSON, or `text/plain`, which Go uses for JSON by default, or no type, which Node does.
+    /// There is no content type. Node sends JSON in this way by default.
+    Absent,
+    Json,
+    /// `text/plain`, which Go uses for JSON by default, or a type such as `application/jsonl`.
     MaybeJson,
     Lines,
     Other,
@@ -57,13 +65,16 @@ impl BodyType {
         let value = value.unwrap_or(Ok("")).unwrap_or("unknown");
         let name = value.split(';').next().unwrap_or_default();
         match name.trim().to_ascii_lowercase().as_str() {
+            "" => Self::Absent,
             LINES => Self::Lines,
-            "" | "text/plain" => Self::MaybeJson,
-            name if name.starts_with("application/json") || name.ends_with("+json") => {
-                Self::MaybeJson
-            }
+            name if name == "application/json" || name.ends_with("+json") => Self::Json,
+            name if name == "text/plain" || name.starts_with("application/json") => Self::MaybeJson,
             _ => Self::Other,
         }
+    }
+
+    fn may_be_json(self) -> bool {
+        matches!(self, Self::Absent | Self::Json | Self::MaybeJson)
     }
 }
 
@@ -72,15 +83,33 @@ pub(super) fn has_lines(response: &Response<Incoming>) -> bool {
     BodyType::of(response.headers()) == BodyType::Lines
 }
 
-/// The complete body of a response with the status 2xx.
+/// Whether a response marks its own end. The status 204 does too.
+pub(super) fn is_framed(response: &Response<Incoming>) -> bool {
+    let codings = response.headers().get_all(TRANSFER_ENCODING);
+    let last = codings.iter().next_back().map(HeaderValue::as_bytes);
+    let is_chunked = last.is_some_and(|value| value.to_ascii_lowercase().ends_with(b"chunked"));
+    is_chunked || response.body().size_hint().exact().is_some()
+}
+
+/// Returns the failure for a response that looks the same as one that a crash has cut off.
+pub(super) fn unframed() -> Failure {
+    Failure::new(format!(
+        "the response may be incomplete, because only the end of the connection marks its end; {FRAMING_REMEDY}, and check the \
+         log of the application for a crash"
+    ))
+}
+
+/// The body of a response with the status 2xx.
 pub(super) struct Body {
     pub(super) bytes: Bytes,
     kind: BodyType,
+    pub(super) is_framed: bool,
 }
 
 impl Body {
     pub(super) async fn read(response: Response<Incoming>) -> Result<Self, CallError> {
         let kind = BodyType::of(response.headers());
+        let is_framed = is_framed(&response);
         let body = Limited::new(response.into_body(), CAPTURED_BYTES_MAX);
         let collected = body.collect().await.map_err(|error| {
             match error.downcast_ref::<LengthLimitError>() {
@@ -88,8 +117,59 @@ impl Body {
                 None => incomplete(&*error),
             }
         })?;
-        let bytes = collected.to_bytes();
-        Ok(Self { bytes, kind })
+        let mut bytes = collected.to_bytes();
+        if kind == BodyType::Json {
+            bytes = bytes.slice_ref(without_mark(&bytes));
+        }
+        Ok(Self {
+            bytes,
+            kind,
+            is_framed,
+        })
+    }
+
+    /// Whether the application may have meant to send more. `expects_content` says that its responses have had a body before.
+    pub(super) fn may_be_cut(&self, expects_content: bool) -> bool {
+        if self.is_framed {
+            return false;
+        }
+        if self.bytes.is_empty() {
+            return expects_content || self.kind != BodyType::Absent;
+        }
+        // Of all JSON values, only a number can continue.
+        let is_number = self.bytes.last().is_some_and(u8::is_ascii_digit);
+        !self.kind.may_be_json() || is_number || !is_json(&self.bytes)
+    }
+
+    /// Fails if the body is not what its content type declares. A proxy can add the framing to half a response.
+    pub(super) fn check_type(&self) -> Result<(), Failure> {
+        if self.kind != BodyType::Json || self.bytes.is_empty() {
+            return Ok(());
+        }
+        let parsed = serde_json::from_slice::<IgnoredAny>(&self.bytes);
+        parsed.map(drop).map_err(|error| {
+            Failure::new(format!(
+                "the response is not the JSON that its Content-Type declares: {error}; check the log of the application"
+            ))
+        })
+    }
+
+    /// Fails if items could be lost, for a body that is the only output of its job.
+    pub(super) fn check_as_only_output(
+        &self,
+        stage: Option<&StageInfo>,
+        emission: Emission,
+    ) -> Result<(), Failure> {
+        if stage.is_some() && self.bytes.is_empty() && !self.is_framed {
+            return Err(unframed());
+        }
+        if emission == Emission::Declared && !self.bytes.is_empty() {
+            return Err(Failure::dead(format!(
+                "the response would be lost, because a stage that emits passes on only its items; respond with lines of the type \
+                 {LINES}, or remove `emits`"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the decision in the body, for a filter or a splitter.
@@ -113,8 +193,7 @@ impl Body {
         completion: &mut Completion,
     ) -> Result<(), Failure> {
         let is_small = self.bytes.len() <= limits::INLINE_BYTES_MAX;
-        let may_be_json = self.kind == BodyType::MaybeJson;
-        if may_be_json && is_json(&self.bytes) {
+        if self.kind.may_be_json() && is_json(&self.bytes) {
             add_result(queue, completion, self.bytes).await
         } else if is_small {
             completion.result = self.bytes;
@@ -133,7 +212,7 @@ fn too_large(what: &str, max: usize) -> Failure {
 
 fn incomplete(error: &(dyn std::error::Error + 'static)) -> CallError {
     CallError::Broken(Failure::new(format!(
-        "the response is incomplete: {}; check the log of the application, and that it sends Content-Length",
+        "the response is incomplete: {}; check the log of the application",
         innermost(error)
     )))
 }
@@ -145,65 +224,65 @@ pub(super) async fn next_part(body: &mut Incoming) -> Result<Option<Bytes>, Call
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
+/// The lines of a framed response, as they arrive.
+pub(super) struct Lines {
+    /// `None` after its end.
+    body: Option<Incoming>,
+    /// The beginning of the next line.
+    rest: Vec<u8>,
+}
+
+impl Lines {
+    pub(super) fn new(body: Incoming) -> Self {
+        Self {
+            body: Some(body),
+            rest: Vec::new(),
+        }
+    }
+
+    /// Returns the next complete lines, or `None` at the end. A line that is too long for an item comes in parts.
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, CallError> {
+        while let Some(body) = &mut self.body {
+            let Some(part) = next_part(body).await? else {
+                self.body = None;
+                return Ok(Some(self.last_line()?));
+            };
+            self.rest.extend(&part);
+            if let Some(after) = part.iter().rev().position(|byte| *byte == b'\n') {
+                let rest = self.rest.split_off(self.rest.len() - after);
+                return Ok(Some(std::mem::replace(&mut self.rest, rest)));
+            }
+            if self.rest.len() > limits::INLINE_BYTES_MAX {
+                return Ok(Some(std::mem::take(&mut self.rest)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The last line needs no line break, unless it is half a JSON value. A server can end the chunks of a handler that has failed.
+    fn last_line(&mut self) -> Result<Vec<u8>, Failure> {
+        let parsed = serde_json::from_slice::<IgnoredAny>(without_mark(&self.rest));
+        let first = without_mark(&self.rest).trim_ascii_start().first();
+        if first.is_some_and(|byte| b"{[\"".contains(byte)) && parsed.is_err() {
+            return Err(Failure::new(
+                "the response ends within a line of JSON; check the log of the application",
+            ));
+        }
+        Ok(std::mem::take(&mut self.rest))
+    }
+}
+
 /// Emits each line of a response as soon as it arrives.
 pub(super) async fn emit(
-    mut body: Incoming,
+    mut lines: Lines,
     mut outbox: Outbox<'_>,
 ) -> Result<Completion, CallError> {
-    let mut text = Vec::new();
-    while let Some(part) = next_part(&mut body).await? {
-        text.extend(part);
-        outbox.lines(&mut text, false).await?;
+    while let Some(mut text) = lines.next().await? {
+        outbox.lines(&mut text, true).await?;
     }
-    outbox.lines(&mut text, true).await?;
     outbox.finish()?;
     Ok(Completion {
         handover: stage::drop_if(true).boxed(),
         ..Completion::default()
     })
-}
-
-/// Reads the beginning of the body of an error response.
-async fn error_body(mut body: Incoming) -> Vec<u8> {
-    let mut bytes: Vec<u8> = Vec::new();
-    while bytes.len() < ERROR_BODY_MAX
-        && let Ok(Some(part)) = next_part(&mut body).await
-    {
-        bytes.extend(part);
-    }
-    bytes.truncate(ERROR_BODY_MAX);
-    bytes
-}
-
-/// Returns the outcome of a response whose status is not 2xx.
-pub(super) async fn rejected(response: Response<Incoming>) -> Failure {
-    let (head, body) = response.into_parts();
-    let (status, body) = (head.status, error_body(body).await);
-    let header = |name| head.headers.get(name)?.to_str().ok();
-    let is_busy = matches!(
-        status,
-        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
-    );
-    let delay_ms = header(RETRY_AFTER)
-        .filter(|_| is_busy)
-        .and_then(|value| value.parse::<u64>().ok())
-        .map(|seconds| seconds.saturating_mul(1000).min(limits::DELAY_MS_MAX));
-    let is_cut = body.len() >= ERROR_BODY_MAX;
-    let body = String::from_utf8_lossy(&body);
-    let error = format!("the application returned {status}");
-    let cause = match header(LOCATION).filter(|_| status.is_redirection()) {
-        Some(location) => {
-            let path = location.split('?').next().unwrap_or_default();
-            Some(format!("the worker does not follow its redirect to {path}"))
-        }
-        // Many frameworks respond with nothing but the status.
-        None => cause::of_response(&body, is_cut).filter(|cause| !error.ends_with(cause)),
-    };
-    Failure {
-        retry: is_busy || !status.is_client_error(),
-        delay_ms,
-        log_tail: body.into(),
-        uncounted: is_busy,
-        ..Failure::new(cause::with_cause(error, cause))
-    }
 }

@@ -1,14 +1,14 @@
 //! Decides how many jobs a worker may give to its endpoint, from what the earlier requests have shown.
 //!
 //! There are three reasons for fewer jobs than slots: the port is closed, the endpoint refuses each job, or it may still run
-//! requests that the worker has stopped.
+//! requests that the worker has stopped. A local run does not wait long for the first two to end.
 
 use quorate_work_queue::machine::JobId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of refusals in a row after which the delays begin.
+/// The number of refused jobs and suspect responses in a row after which the delays begin.
 pub(super) const REFUSALS_MAX: u32 = 10;
 const DELAY_FIRST: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(30);
@@ -20,12 +20,38 @@ const PROBE_OPEN_EVERY: Duration = Duration::from_secs(5);
 const REST_MAX: Duration = Duration::from_secs(60);
 /// The number of jobs whose reset connection is remembered.
 const RESETS_MAX: usize = 1024;
+/// The time for which a local run continues while its endpoint refuses each job.
+const LOCAL_REFUSED_MAX: Duration = Duration::from_secs(5);
+/// The time for which a local run waits for a closed port. The application may be starting.
+const LOCAL_BLOCKED_MAX: Duration = Duration::from_secs(30);
 
-/// A change of the delays, for the log.
+/// What a response says about the setup of the worker and its endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The setup works, whatever has become of the job.
+    Regular,
+    /// Either the setup or the job is at fault.
+    Suspect,
+    /// The request has not reached the code for jobs.
+    Refused,
+    /// The same, for a job that has been tried before. It causes no delay, so that such jobs cannot hold back all others.
+    RefusedAgain,
+}
+
+/// A change of the state, for the log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum DelayChange {
-    Grown(Duration),
-    Ended,
+pub(super) enum Change {
+    FirstRefusal,
+    DelayGrown(Duration),
+    DelayEnded,
+}
+
+/// The refusals since the last regular response.
+#[derive(Debug)]
+struct Refusals {
+    first_at: Instant,
+    last_at: Instant,
+    last_problem: String,
 }
 
 /// What a worker knows about its endpoint.
@@ -35,14 +61,16 @@ pub(super) struct Throttle {
     checked_at: Option<Instant>,
     /// Why that connection has failed.
     unreachable: Option<String>,
-    /// Whether a job has returned since the port was last open. Until then the worker takes jobs, because a cache may have their
-    /// results.
-    is_blocked: bool,
+    /// When the first job has returned since the port was last open. Until then the worker takes jobs, because a cache may have
+    /// their results.
+    blocked_since: Option<Instant>,
     /// The number of requests of running jobs.
     pub(super) calls: usize,
     /// The number of requests whose jobs have ended, and which the application may still run.
     pub(super) abandoned: usize,
-    refusals: u32,
+    refusals: Option<Refusals>,
+    /// The number of responses in a row that count toward the delays.
+    streak: u32,
     /// The length and the end of the last delay.
     delay: Option<(Duration, Instant)>,
     /// The last rest of each slot, since the last response.
@@ -54,7 +82,7 @@ impl Throttle {
     /// Returns the number of jobs that may run now.
     pub(super) fn usable_slots(&self, slots: usize, now: Instant) -> usize {
         let usable = match self.delay {
-            _ if self.is_blocked => 0,
+            _ if self.blocked_since.is_some() => 0,
             Some((_, until)) => usize::from(now >= until),
             None => slots,
         };
@@ -78,21 +106,33 @@ impl Throttle {
         };
         let is_due = self.checked_at.is_none_or(|at| now >= at + interval);
         let is_idle = self.calls + self.abandoned == 0;
-        is_due && (self.is_blocked || (is_watched && is_idle))
+        is_due && (self.blocked_since.is_some() || (is_watched && is_idle))
     }
 
     /// Notes the result of a connection or a probe. Returns whether the port has opened or closed.
     pub(super) fn checked(&mut self, unreachable: Option<String>, now: Instant) -> bool {
         let has_changed = self.unreachable.is_some() != unreachable.is_some();
-        self.is_blocked &= unreachable.is_some();
+        self.blocked_since = self.blocked_since.filter(|_| unreachable.is_some());
         self.unreachable = unreachable;
         self.checked_at = Some(now);
         has_changed
     }
 
     /// Notes that a job has not reached the application. No other job runs until a probe succeeds.
-    pub(super) fn block(&mut self) {
-        self.is_blocked = true;
+    pub(super) fn block(&mut self, now: Instant) {
+        self.blocked_since.get_or_insert(now);
+    }
+
+    /// Returns the reason for which a local run stops waiting.
+    pub(super) fn lasting_problem(&self, now: Instant) -> Option<&str> {
+        if let Some(since) = self.blocked_since
+            && now >= since + LOCAL_BLOCKED_MAX
+        {
+            return self.unreachable.as_deref();
+        }
+        let refusals = self.refusals.as_ref()?;
+        let has_lasted = refusals.last_at >= refusals.first_at + LOCAL_REFUSED_MAX;
+        has_lasted.then_some(refusals.last_problem.as_str())
     }
 
     /// Notes that the connection of a job was reset. Returns whether this is the first time, because an application or a proxy can
@@ -108,23 +148,50 @@ impl Throttle {
         true
     }
 
-    /// Notes a response. A *refusal* is one whose cause is probably the configuration, and not the job.
-    pub(super) fn responded(&mut self, is_refusal: bool, now: Instant) -> Option<DelayChange> {
+    /// Notes a response. `problem` describes one that is not regular.
+    pub(super) fn responded(
+        &mut self,
+        verdict: Verdict,
+        problem: &str,
+        now: Instant,
+    ) -> Option<Change> {
         self.rests.clear();
-        if !is_refusal {
-            self.refusals = 0;
-            return self.delay.take().map(|_| DelayChange::Ended);
+        match verdict {
+            Verdict::Regular => {
+                self.refusals = None;
+                self.streak = 0;
+                self.delay.take().map(|_| Change::DelayEnded)
+            }
+            Verdict::Suspect => self.extend_streak(now),
+            Verdict::Refused => {
+                let first = self.note_refusal(problem, now);
+                self.extend_streak(now).or(first)
+            }
+            Verdict::RefusedAgain => self.note_refusal(problem, now),
         }
-        self.refusals = self.refusals.saturating_add(1);
+    }
+
+    fn note_refusal(&mut self, problem: &str, now: Instant) -> Option<Change> {
+        let first_at = self.refusals.as_ref().map(|refusals| refusals.first_at);
+        self.refusals = Some(Refusals {
+            first_at: first_at.unwrap_or(now),
+            last_at: now,
+            last_problem: problem.to_owned(),
+        });
+        first_at.is_none().then_some(Change::FirstRefusal)
+    }
+
+    fn extend_streak(&mut self, now: Instant) -> Option<Change> {
+        self.streak = self.streak.saturating_add(1);
         let length = match self.delay {
-            None if self.refusals < REFUSALS_MAX => return None,
+            None if self.streak < REFUSALS_MAX => return None,
             None => DELAY_FIRST,
             // The request is older than the delay.
             Some((_, until)) if now < until => return None,
             Some((length, _)) => DELAY_MAX.min(length * 2),
         };
         self.delay = Some((length, now + length));
-        Some(DelayChange::Grown(length))
+        Some(Change::DelayGrown(length))
     }
 
     /// Returns how long a slot rests after it has stopped a request whose end it cannot see. The time doubles until the next
@@ -146,23 +213,47 @@ mod tests {
     #[test]
     fn ten_refusals_in_a_row_cause_delays_that_grow_to_30_s() {
         let (mut throttle, mut now) = (Throttle::default(), Instant::now());
-        for is_refusal in [[true; 9], [false; 9], [true; 9]].concat() {
-            assert_eq!(throttle.responded(is_refusal, now), None);
-            assert_eq!(throttle.usable_slots(4, now), 4);
+        for verdict in [Verdict::Suspect, Verdict::Regular, Verdict::Refused] {
+            for _ in 0..9 {
+                throttle.responded(verdict, "", now);
+                assert_eq!(throttle.usable_slots(4, now), 4);
+            }
         }
         for delay in [1, 2, 4, 8, 16, 30, 30].map(Duration::from_secs) {
-            assert_eq!(
-                throttle.responded(true, now),
-                Some(DelayChange::Grown(delay))
-            );
-            assert_eq!(throttle.responded(true, now), None, "it was in flight");
+            let change = throttle.responded(Verdict::Refused, "", now);
+            assert_eq!(change, Some(Change::DelayGrown(delay)));
+            let change = throttle.responded(Verdict::Refused, "", now);
+            assert_eq!(change, None, "it was in flight");
             assert_eq!(throttle.usable_slots(4, now + delay / 2), 0);
             now += delay;
+            throttle.responded(Verdict::RefusedAgain, "", now);
             assert_eq!(throttle.usable_slots(4, now), 1);
         }
-        assert_eq!(throttle.responded(false, now), Some(DelayChange::Ended));
-        assert_eq!(throttle.responded(true, now), None);
+        let change = throttle.responded(Verdict::Regular, "", now);
+        assert_eq!(change, Some(Change::DelayEnded));
+        let change = throttle.responded(Verdict::Refused, "", now);
+        assert_eq!(change, Some(Change::FirstRefusal));
         assert_eq!(throttle.usable_slots(4, now), 4);
+    }
+
+    #[test]
+    fn refusals_and_a_closed_port_become_a_lasting_problem_unless_they_end() {
+        let mut throttle = Throttle::default();
+        let start = Instant::now();
+        let later = start + LOCAL_BLOCKED_MAX;
+        throttle.responded(Verdict::Refused, "first", start);
+        assert_eq!(throttle.lasting_problem(later), None);
+        throttle.responded(Verdict::RefusedAgain, "last", start + LOCAL_REFUSED_MAX);
+        assert_eq!(throttle.lasting_problem(later), Some("last"));
+        throttle.responded(Verdict::Regular, "", later);
+        assert_eq!(throttle.lasting_problem(later), None);
+
+        throttle.checked(Some("closed".into()), start);
+        throttle.block(start);
+        assert_eq!(throttle.lasting_problem(start), None);
+        assert_eq!(throttle.lasting_problem(later), Some("closed"));
+        throttle.checked(None, later);
+        assert_eq!(throttle.lasting_problem(later), None);
     }
 
     #[test]
@@ -173,7 +264,7 @@ mod tests {
         assert!(throttle.checked(Some("refused".into()), now));
         assert_eq!(throttle.problem(), Some("refused"));
         assert_eq!(throttle.usable_slots(4, now), 4);
-        throttle.block();
+        throttle.block(now);
         assert_eq!(throttle.usable_slots(4, now), 0);
         assert!(throttle.needs_probe(false, now + PROBE_CLOSED_EVERY));
         assert!(throttle.checked(None, now));
@@ -191,7 +282,7 @@ mod tests {
         let (mut throttle, grace) = (Throttle::default(), Duration::from_secs(5));
         let rests = [0, 0, 1, 0, 0, 0, 0].map(|slot| throttle.next_rest(slot, grace).as_secs());
         assert_eq!(rests, [5, 10, 5, 20, 40, 60, 60]);
-        throttle.responded(false, Instant::now());
+        throttle.responded(Verdict::Regular, "", Instant::now());
         assert_eq!(throttle.next_rest(0, grace), grace);
     }
 }

@@ -3,6 +3,7 @@
 mod connections;
 mod files;
 mod requests;
+mod responses;
 
 use super::{Bench, failure, job};
 use quorate_runner::agent::{self, JobExecutor};
@@ -61,7 +62,7 @@ async fn application() -> String {
                     assert_ne!(read, 0, "{text}");
                 };
                 let body = match payload.as_str() {
-                    "502" => "x".repeat(100_000),
+                    "504" => "x".repeat(100_000),
                     "201" => format!("{:?}", "x".repeat(100_000)),
                     _ => r#"{"a":1}"#.to_owned(),
                 };
@@ -85,7 +86,7 @@ async fn an_endpoint_runs_jobs_and_its_status_determines_the_outcome() {
     let bench = Bench::with(10_000, JobExecutor::Http(url), tempfile::tempdir().unwrap());
     let agent = bench.start();
     let mut ends = Vec::new();
-    for status in ["200", "429", "503", "404", "500"] {
+    for status in ["200", "429", "503", "422", "500"] {
         let id = bench.fake.push(status);
         ends.push(bench.fake.outcome(id).await);
         bench.fake.lock().ready.clear();
@@ -128,7 +129,7 @@ async fn an_endpoint_runs_jobs_and_its_status_determines_the_outcome() {
 async fn a_long_error_response_is_truncated_and_not_dropped() {
     let url = application().await;
     let bench = Bench::with(10_000, JobExecutor::Http(url), tempfile::tempdir().unwrap());
-    let failed = failure(bench.one(job("502")).await);
+    let failed = failure(bench.one(job("504")).await);
     assert_eq!(&*failed.log_tail, "x".repeat(4096));
     assert!(failed.error.contains(": xxx") && failed.error.len() < 500);
 }
@@ -176,8 +177,8 @@ async fn a_plain_response_does_not_complete_a_job_that_has_emitted_items() {
 }
 
 /// Passes the large result of a command to an endpoint in a stage of this kind, and returns the content type and the body of its
-/// request. The result is JSON if `end` is a closing bracket.
-async fn request_after_large_result(kind: &str, end: &str) -> (String, String) {
+/// request.
+async fn request_after_large_result(kind: &str) -> (String, String) {
     let (bodies, mut received) = tokio::sync::mpsc::unbounded_channel();
     let record = move |headers: axum::http::HeaderMap, body: String| async move {
         let content_type = headers["content-type"].to_str().unwrap().to_owned();
@@ -192,8 +193,8 @@ async fn request_after_large_result(kind: &str, end: &str) -> (String, String) {
     queue.put_pipeline("p", spec).await.unwrap();
     let new = NewRun::new(vec![Item::default()]);
     let run = queue.start_run("p", new).await.unwrap();
-    let script = format!(r#"printf '[\n"%070000d"{end}' 0 > "$WORK_OUTPUT_DIR/result.json""#);
-    let bench = Bench::new(30_000, &script);
+    let script = r#"printf '[\n"%070000d"]' 0 > "$WORK_OUTPUT_DIR/result.json""#;
+    let bench = Bench::new(30_000, script);
     let mut endpoint = bench.config.clone();
     (endpoint.queue, endpoint.task) = ("r".into(), JobExecutor::Http(url));
     let agents = [bench.config.clone(), endpoint].map(|config| {
@@ -209,15 +210,13 @@ async fn request_after_large_result(kind: &str, end: &str) -> (String, String) {
 
 #[tokio::test]
 async fn an_endpoint_receives_the_large_result_of_a_command() {
-    for (end, expected) in [("]", "application/json"), ("?", "application/octet-stream")] {
-        let (content_type, body) = request_after_large_result("map", end).await;
-        assert_eq!((&*content_type, body.len()), (expected, 70_005));
-    }
+    let (content_type, body) = request_after_large_result("map").await;
+    assert_eq!((&*content_type, body.len()), ("application/json", 70_004));
 }
 
 #[tokio::test]
 async fn the_manifest_for_an_endpoint_contains_the_large_result_of_a_command() {
-    let (_, manifest) = request_after_large_result("join", "]").await;
+    let (_, manifest) = request_after_large_result("join").await;
     assert_eq!(manifest.lines().count(), 1);
     let line: serde_json::Value = serde_json::from_str(&manifest).unwrap();
     assert_eq!(line["payload"][0].as_str().map(str::len), Some(70_000));
