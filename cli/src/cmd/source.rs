@@ -34,7 +34,7 @@ pub(crate) struct Source {
     queue: Name,
     /// The address of the application, without /api/v1/items
     #[arg(long)]
-    url: BaseUrl,
+    url: String,
     /// Time between two requests for the list
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse::positive_time)]
     interval: Duration,
@@ -50,16 +50,21 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn run(self) -> Outcome {
+        // An error of clap would quote the URL, which can contain a password.
+        let url: BaseUrl = self
+            .url
+            .parse()
+            .map_err(|why| Failure::usage(format!("--url is invalid; {why}")))?;
         // An interrupted enqueue is safe, because the next source repeats it with the same dedupe key.
         until_signal(async |shutdown| {
             let settings = connect::settings(&self.flags)?;
             telemetry::init(&settings, Destination::Stderr, "quorate-source")?;
             let cluster = connect::queue_of(&settings).map_err(Failure::config)?;
             let status = Readiness::new().serve("source", &settings, shutdown);
-            tracing::info!(queue = %self.queue, url = %self.url, "polling for items");
+            tracing::info!(queue = %self.queue, %url, "polling for items");
             let span = tracing::warn_span!("source", queue = %self.queue);
             let poller = Poller {
-                application: Application::new(self.url, self.timeout),
+                application: Application::new(url, self.timeout),
                 cluster,
                 queue: self.queue,
                 interval: self.interval,

@@ -2,18 +2,19 @@
 //!
 //! The queue decides whether an item is new. Its job has a dedupe key with a window, which is replicated and outlasts the job. A
 //! key without a window would end with the retention of the job, or earlier if the queue evicts the job. The source itself stores
-//! nothing, and remembers names only to avoid requests.
+//! nothing, and remembers names only to avoid requests. It forgets them when the queue or its cluster is new.
 
 mod application;
 
 pub(crate) use application::{Application, BaseUrl};
 
 use crate::runtime::Readiness;
-use quorate_work_queue::Queue;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::jobs::Dedupe;
 use quorate_work_queue::queues::Name;
+use quorate_work_queue::{Error, Queue};
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -41,14 +42,34 @@ enum ItemState {
 /// The items of the last list that the source has tried to enqueue.
 type Items = HashMap<Vec<u8>, ItemState>;
 
+/// Identifies the queue that remembers the items. A cluster that was restored from a backup has a new ID too.
+struct QueueIdentity {
+    cluster_id: Arc<str>,
+    /// `None` if the queue does not exist, and 0 if the cluster does not know the ID.
+    queue_id: Option<u64>,
+}
+
+impl QueueIdentity {
+    /// Whether this queue may lack the items that were enqueued while it had the earlier identity.
+    fn replaces(&self, earlier: &Self) -> bool {
+        let has_other_queue = match (earlier.queue_id, self.queue_id) {
+            (_, None) => true,
+            (Some(old @ 1..), Some(new @ 1..)) => old != new,
+            _ => false,
+        };
+        has_other_queue || self.cluster_id != earlier.cluster_id
+    }
+}
+
 impl Poller {
     /// Polls until the future is dropped. A problem is logged when it begins and when it ends.
     pub(crate) async fn run(self) {
         let mut items = Items::new();
+        let mut identity = None;
         let mut last = Ok(());
         loop {
             let next_poll = Instant::now() + self.interval;
-            let outcome = self.poll(&mut items, next_poll).await;
+            let outcome = self.poll(&mut items, &mut identity, next_poll).await;
             match &outcome {
                 _ if outcome == last => {}
                 Ok(()) => tracing::info!("the source works again"),
@@ -60,8 +81,17 @@ impl Poller {
     }
 
     /// Enqueues the new items in the order of the list, and then retries those that have failed.
-    async fn poll(&self, items: &mut Items, next_poll: Instant) -> Result<(), String> {
-        self.check_queue().await.map_err(count_error("queue"))?;
+    async fn poll(
+        &self,
+        items: &mut Items,
+        known: &mut Option<QueueIdentity>,
+        next_poll: Instant,
+    ) -> Result<(), String> {
+        let identity = self.check_queue().await.map_err(count_error("queue"))?;
+        if known.as_ref().is_some_and(|known| identity.replaces(known)) {
+            items.retain(|_, state| matches!(state, ItemState::FailedAt(_)));
+        }
+        *known = Some(identity);
         let names = self.application.list().await.map_err(count_error("list"))?;
         let listed: HashSet<_> = names.iter().collect();
         items.retain(|name, _| listed.contains(name));
@@ -86,12 +116,23 @@ impl Poller {
         Ok(())
     }
 
-    async fn check_queue(&self) -> Result<(), String> {
-        let problem = self.cluster.inspect(self.queue.as_str()).await.err();
-        let problem = problem.filter(|error| error.code != Code::NotFound);
-        let problem = problem.map(|error| error.to_string());
-        self.status.set(problem.clone());
-        problem.map_or(Ok(()), Err)
+    /// Sets the readiness, and returns the identity of the queue.
+    async fn check_queue(&self) -> Result<QueueIdentity, String> {
+        let identity = self.identity().await.map_err(|error| error.to_string());
+        self.status.set(identity.as_ref().err().cloned());
+        identity
+    }
+
+    async fn identity(&self) -> Result<QueueIdentity, Error> {
+        let queue_id = match self.cluster.inspect(self.queue.as_str()).await {
+            Err(error) if error.code == Code::NotFound => None,
+            view => Some(view?.id),
+        };
+        let cluster_id = self.cluster.blob_store().await?.cluster_id;
+        Ok(QueueIdentity {
+            cluster_id,
+            queue_id,
+        })
     }
 
     /// Fetches and enqueues an item, and records the outcome. Fails only if the error would affect all other items too.

@@ -1,6 +1,6 @@
 //! `quorate source` with an application that the test controls.
 
-use crate::support::{Dev, TIMEOUT, free_address, quorate, until};
+use crate::support::{Dev, TIMEOUT, free_address, quorate, run, text, until};
 use quorate_core::runtime::healthcheck;
 use quorate_harness::{Server, clean_command};
 use serde_json::{Value, json};
@@ -255,4 +255,40 @@ fn a_response_can_begin_with_a_byte_order_mark() {
     application.body("", "\u{feff}{\"items\":[\"a\"]}\r\n");
     let _source = application.source(&dev, "source", &[]);
     expect_items(&dev, &["a"]);
+}
+
+#[test]
+fn items_are_offered_again_to_a_new_cluster_and_to_a_new_queue() {
+    let mut dev = Dev::start();
+    let application = Application::start();
+    dev.ends(0, &["queue", "set", "q"]);
+    application.offer(&["a"]);
+    let _source = application.source(&dev, "source", &[]);
+    let enqueued = |dev: &Dev| log(dev, "source").matches("enqueued an item").count();
+    until("the first job", || enqueued(&dev) == 1);
+
+    dev.server.kill().unwrap();
+    dev.server.restart().unwrap();
+    until("a job in the new cluster", || enqueued(&dev) == 2);
+
+    // The source sees the queue once more before it is replaced.
+    application.offer(&["a", "b"]);
+    expect_items(&dev, &["a", "b"]);
+    for job in dev.get("/v1/queues/q/jobs")["items"].as_array().unwrap() {
+        dev.ends(0, &["jobs", "cancel", job["id"].as_str().unwrap()]);
+    }
+    dev.ends(0, &["queue", "delete", "q", "--yes"]);
+    dev.ends(0, &["queue", "set", "q"]);
+    expect_items(&dev, &["a", "b"]);
+}
+
+#[test]
+fn the_error_for_a_url_with_a_password_does_not_show_it() {
+    let output = run(&["source", "--queue=q", "--url=http://me:secret@127.0.0.1:1"]);
+    let error = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(
+        error.contains("--url") && !error.contains("secret"),
+        "{error}"
+    );
 }
