@@ -19,6 +19,7 @@ use quorate_runner::watch_dir::Watcher;
 use quorate_work_queue::Queue;
 use quorate_work_queue::errors::Kind;
 use quorate_work_queue::files::Blobs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Run a pipeline for each new file in a directory or bucket
@@ -27,7 +28,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:
-  quorate watch-dir inbox --pipeline words --glob '*.txt'
+  quorate watch-dir inbox --pipeline words --glob '*.txt' --to out
   quorate watch-dir s3://films/new --pipeline transcode --blobs s3://films
 
 Subdirectories are included, and names that begin with a dot are not. The cluster remembers
@@ -46,6 +47,9 @@ pub(crate) struct WatchDir {
     /// Only the files whose path below DIR matches this pattern; * also matches slashes
     #[arg(long, value_name = "PATTERN", value_parser = PathFilter::parse)]
     glob: Option<PathFilter>,
+    /// Write the results of each file to this directory, in a subdirectory with the path of the file
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
     /// Time between two listings; a bucket charges for each
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse::positive_time)]
     interval: Duration,
@@ -104,14 +108,14 @@ impl WatchDir {
             pattern: self.glob,
             queue,
             store,
-            pipeline: definition.name,
+            definition,
             items,
             interval: self.interval,
             settle: self.settle,
             window: self.dedupe_window,
+            to: self.to,
         };
-        watcher.run(|problem| status.set(problem)).await;
-        Ok(())
+        Ok(watcher.run(|problem| status.set(problem)).await?)
     }
 }
 
