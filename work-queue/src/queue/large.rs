@@ -114,6 +114,12 @@ impl Queue {
                 "the {what} is in a blob store; set this store with Queue::blobs"
             );
         };
+        let size = files[index].size;
+        ensure!(
+            size <= VALUE_BYTES_MAX as u64,
+            InvalidArgument,
+            "the {what} has {size} bytes, but this reader accepts {VALUE_BYTES_MAX}; pass the data as a file with another name"
+        );
         let file = files.remove(index);
         let loaded = Box::pin(store.blobs.get(&file, VALUE_BYTES_MAX as u64)).await;
         *value = loaded.map_err(store_error)?;
