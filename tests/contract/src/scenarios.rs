@@ -252,6 +252,8 @@ async fn seen(wire: &Wire) -> Vec<Answer> {
             Answer::Queue(queue) => {
                 queue.oldest_age_ms = 0;
                 queue.waiting.clear();
+                // Only gRPC has it.
+                queue.id = 0;
             }
             Answer::Jobs(jobs, _) => {
                 for job in jobs {
