@@ -16,6 +16,8 @@ pub const ATTACHMENTS: &str = "attachments.mkv";
 pub(super) const GALLERY_TAGS: &str = "gallery.json";
 /// The option that sets the time base of Matroska early. Otherwise, the filter `setts` calculates with that of the input.
 pub const MATROSKA_TIME: [&str; 2] = ["-time_base", "1/1000"];
+/// The option with which a Matroska file gets no random IDs, so that each attempt of a split emits the same bytes.
+pub(super) const SAME_BYTES: [&str; 2] = ["-fflags", "+bitexact"];
 
 /// Whether all packages support cover pictures in this codec. The others are converted to PNG.
 pub fn is_cover_codec(codec: &str) -> bool {
@@ -78,6 +80,7 @@ pub fn extract(
             .arg(format!(
                 r"setts=ts=max({start}\,0):duration=min(DURATION\,max({start}+DURATION\,1))"
             ))
+            .args(SAME_BYTES)
             .arg(SUBTITLES);
         names.push(SUBTITLES.to_owned());
     }
@@ -86,7 +89,7 @@ pub fn extract(
         command.args(["-map", "0:V:0", "-map", "0:t", "-c", "copy", "-c:v", "ffv1"]);
         command.args(["-filter:v", &streams.video.appearance.input_filter()]);
         command.args(["-s", "16x16", "-frames:v", "1", "-fps_mode", "passthrough"]);
-        command.arg(ATTACHMENTS);
+        command.args(SAME_BYTES).arg(ATTACHMENTS);
         names.push(ATTACHMENTS.to_owned());
     }
     for (cover, (name, _)) in streams.covers.iter().zip(covers(streams)) {

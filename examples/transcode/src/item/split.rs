@@ -1,6 +1,6 @@
 //! The job that splits a film, and emits its pieces while it runs.
 //!
-//! A later attempt skips as many items as were emitted before, and a worker of any version can run it. The order is therefore
+//! A later attempt must begin with the items that were emitted before, and a worker of any version can run it. The order is therefore
 //! fixed: the audio tracks, the extras, and the chunks by their numbers.
 
 use super::payload::Payload;

@@ -2,6 +2,7 @@
 
 use super::comparison::{self, Files};
 use crate::ffmpeg::{Failure, Tools, probe, timed_packets, tool};
+use crate::film::extras::SAME_BYTES;
 use crate::film::plan::Plan;
 use crate::film::recipe::Recipe;
 use crate::film::settings::Package;
@@ -97,6 +98,9 @@ fn copy(
     }
     command.args(["-map_metadata", "-1", "-map_chapters", "-1"]);
     command.args(["-avoid_negative_ts", "disabled"]);
+    if package == Package::Mkv {
+        command.args(SAME_BYTES);
+    }
     command.args(ALL_CODECS).arg(output);
     tool::run(command)?;
 

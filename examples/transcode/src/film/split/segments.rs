@@ -5,6 +5,7 @@
 
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
+use crate::film::extras::SAME_BYTES;
 use crate::film::plan::{Chunk, Plan};
 use crate::film::ratio::Ratio;
 use std::path::{Path, PathBuf};
@@ -161,6 +162,9 @@ fn command(
             .args(["-map", "0:V:0", "-c", "copy", "-copytb", "1", "-copyinkf:v"])
             .args(["-f", "segment", "-segment_format", container.muxer])
             .args(["-segment_list", "pipe:1", "-segment_list_type", "flat"]);
+        if container.muxer == MATROSKA.muxer {
+            command.args(SAME_BYTES);
+        }
         if plan.has_equal_times {
             separate_times(&mut command, plan.streams.video.time_base);
         }
