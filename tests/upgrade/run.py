@@ -17,6 +17,7 @@ import backlog
 import local
 import outage
 import rolling
+import runs
 from baseline import COMMIT, VERSION, Build
 from support import ENVIRONMENT, HERE, ROOT, run
 
@@ -40,6 +41,7 @@ SCENARIOS: dict[str, Callable[[ExitStack, Path, Build, Path], None]] = {
     "adoption": adoption.test,
     "outage": outage.test,
     "local": local.test,
+    "runs": runs.test,
     "move": test_move,
     "python": test_python_package,
 }

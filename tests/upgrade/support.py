@@ -77,7 +77,8 @@ class Server:
         self.stack, self.data, self.log = stack, data, data.with_suffix(".log")
         self.address, self.ops = free_address(stack), free_address(stack)
         self.url = f"http://{self.address}"
-        self.arguments = ["serve", pattern, "--data-dir", data, "--listen", self.address, "--ops-listen", self.ops]
+        storage = [] if pattern == "scatter-gather" else ["--data-dir", data]
+        self.arguments = ["serve", pattern, *storage, "--listen", self.address, "--ops-listen", self.ops]
         self.arguments += options
 
     def launch(self, quorate: Path, env: Mapping[str, str] = {}) -> None:
