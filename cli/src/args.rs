@@ -2,10 +2,12 @@
 
 use crate::advice::Invocation;
 use crate::cmd::Command;
+use crate::errors::Outcome;
+use crate::options;
 use crate::output::Format;
-use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use quorate_core::runtime::help;
+use std::ffi::OsString;
 
 /// Run jobs, and pipelines over files, on one host or many; elect leaders; query shards
 #[derive(Debug, Parser)]
@@ -43,25 +45,24 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Parses the arguments of this process, or exits.
-    pub(crate) fn read() -> Self {
-        let matches = help::parse_or_exit(Self::command, crate::help::pages);
+    /// Parses the arguments of this process, or exits. Also returns the refusal of an option that would have no effect.
+    pub(crate) fn read() -> (Self, Outcome) {
+        let arguments: Vec<OsString> = std::env::args_os().collect();
+        let mut root = Self::command();
+        let matches = root.try_get_matches_from_mut(&arguments);
+        let matches = matches.unwrap_or_else(|_| {
+            let described = Self::described();
+            help::parse_or_exit(|| described.clone(), crate::help::pages)
+        });
         let cli = Self::from_arg_matches(&matches);
-        let cli = cli.unwrap_or_else(|error| error.format(&mut Self::command()).exit());
-        // clap passes `--context` on only if the command has that flag too.
-        let is_passed_on = matches
-            .subcommand()
-            .is_some_and(|(_, command)| command.ids().any(|id| id == "context"));
-        if cli.context.is_some() && !is_passed_on {
-            let problem = "this command is no client of a cluster; remove --context";
-            Self::command()
-                .error(ErrorKind::ArgumentConflict, problem)
-                .exit();
-        }
-        Self {
-            invocation: Invocation::of(&matches),
-            ..cli
-        }
+        let mut cli = cli.unwrap_or_else(|error| error.format(&mut root).exit());
+        cli.invocation = Invocation::of(&matches);
+        (cli, options::check(&root, &matches, &arguments))
+    }
+
+    /// Returns the definition for help and manual pages. It takes too long to build for each start.
+    pub(crate) fn described() -> clap::Command {
+        options::hide_unread(Self::command())
     }
 }
 

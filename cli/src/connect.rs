@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 #[derive(Debug, Args)]
 pub(crate) struct Target {
     /// Use the state in .quorate/ of this directory instead of a cluster and a blob store
-    #[arg(long, global = true, conflicts_with_all = ["servers", "blobs", "context"])]
+    #[arg(long, global = true)]
     pub(crate) local: bool,
     #[command(flatten)]
     client: ClientFlags,
@@ -171,6 +171,14 @@ impl Target {
             store: Arc::new(Some(host.blobs().clone())),
             host: Some(host),
         })
+    }
+
+    /// Returns a flag with which the user has named the cluster or the local state.
+    pub(crate) fn flag(&self) -> Option<String> {
+        let mut settings = ["context", "servers"].into_iter();
+        let setting = settings.find(|name| self.client.values.contains_key(name));
+        let name = self.local.then_some("local").or(setting)?;
+        Some(format!("--{name}"))
     }
 
     /// Returns the queue, for a command that changes nothing.

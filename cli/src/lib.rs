@@ -1,7 +1,7 @@
 //! The command line of Quorate. This library has no stable interface.
 //!
-//! `cmd` has one file per command. `output`, `errors` and `advice` define what a command prints and how the process exits. `source`
-//! turns the items of an application into jobs.
+//! `cmd` has one file per command, and `options` refuses the options that it would not use. `output`, `errors` and `advice` define
+//! what a command prints and how the process exits. `source` turns the items of an application into jobs.
 
 mod adapter;
 mod advice;
@@ -16,6 +16,7 @@ mod endpoint;
 mod errors;
 mod help;
 mod local;
+mod options;
 mod output;
 mod parse;
 mod pid1;
@@ -26,8 +27,10 @@ mod reference;
 mod rest;
 mod runtime;
 mod source;
+mod stuck;
 mod table;
 mod tunnel;
+mod values;
 mod view;
 
 use clap::CommandFactory as _;
@@ -64,10 +67,10 @@ pub fn main() -> ExitCode {
         return exit;
     }
     quorate_core::standalone::mark_as_quorate_program();
-    let cli = args::Cli::read();
+    let (cli, checked) = args::Cli::read();
     let adviser = advice::Adviser::new(&COMMANDS, cli.invocation);
     let output = output::Output::new(cli.output, adviser);
-    let code = match cli.command.run(output) {
+    let code = match checked.and_then(|()| cli.command.run(output)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             let failure = pipeline::watch::release::with_advice(failure);

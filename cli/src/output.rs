@@ -40,6 +40,14 @@ pub(crate) trait Render: Document {
     fn table(&self, adviser: &Adviser) -> Table;
 }
 
+/// The reader of stdout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    Present,
+    /// It needs no more output, like `head`. This is no failure, and it does not hide one.
+    Gone,
+}
+
 /// The output streams of a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
@@ -89,7 +97,7 @@ impl Output {
     /// Prints data to stdout.
     pub(crate) fn print(self, data: &impl Render) -> Outcome {
         match self.format {
-            Format::Table => self.write_table(data),
+            Format::Table => self.write_table(data).map(drop),
             _ => self.print_document(&data.document()),
         }
     }
@@ -118,26 +126,35 @@ impl Output {
         self.print_document(&serde_json::json!({"name": name, "deleted": true}))
     }
 
-    /// Prints one of several documents: a line of JSON, a YAML document, or a table.
+    /// Prints one of several documents: a line of JSON, a YAML document, or a table. It ends the process with success if the
+    /// reader needs no more, so it is only for commands that have nothing to do but print.
     pub(crate) fn print_next(self, data: &impl Render) -> Outcome {
+        if self.print_change(data)? == Reader::Gone {
+            std::process::exit(0);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::print_next`], for a command whose exit code is not known yet.
+    pub(crate) fn print_change(self, data: &impl Render) -> Outcome<Reader> {
         let text = match self.format {
             Format::Table => return self.write_table(data),
             Format::Json => encoded(serde_json::to_string(&data.document()))? + "\n",
             Format::Yaml => format!("---\n{}", yaml(&data.document())?),
         };
-        write_out(text.as_bytes())
+        write_printable(text.as_bytes())
     }
 
-    fn write_table(self, data: &impl Render) -> Outcome {
+    fn write_table(self, data: &impl Render) -> Outcome<Reader> {
         let table = data.table(self.adviser);
-        write(table.to_text(self.color, self.width).as_bytes())?;
+        let reader = write(table.to_text(self.color, self.width).as_bytes())?;
         let left_out = table.left_out(self.width).join(", ");
         if !left_out.is_empty() {
             self.notice(format!(
                 "The terminal has no room for {left_out}; widen it, or add `| cat`."
             ));
         }
-        Ok(())
+        Ok(reader)
     }
 
     /// Returns the receiver that prints the events of the runner. Only a terminal shows progress. A script gets the others too,
@@ -191,18 +208,21 @@ pub(crate) fn terminal_width(stream: impl AsFd) -> Option<usize> {
 
 /// Prints bytes to stdout. If stdout is a terminal, control characters are removed. Otherwise, the bytes are unchanged.
 pub(crate) fn write_out(bytes: &[u8]) -> Outcome {
+    write_printable(bytes).map(drop)
+}
+
+fn write_printable(bytes: &[u8]) -> Outcome<Reader> {
     if io::stdout().is_terminal() {
         return write(printable(&String::from_utf8_lossy(bytes)).as_bytes());
     }
     write(bytes)
 }
 
-fn write(bytes: &[u8]) -> Outcome {
+fn write(bytes: &[u8]) -> Outcome<Reader> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
-        // The reader, such as `head`, needs no more output. This is not a failure.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
-        written => encoded(written),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
+        written => encoded(written).map(|()| Reader::Present),
     }
 }
 

@@ -2,7 +2,7 @@
 
 pub(crate) use quorate_core::text::parse_size as bytes;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use quorate_work_queue::machine::{State, limits};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StringDeserializer};
@@ -97,6 +97,16 @@ pub(crate) fn state() -> impl TypedValueParser<Value = State> {
         "dead",
         "cancelled",
     ])
+}
+
+/// Returns the parser of `--env`, which refuses a name without a value.
+pub(crate) fn env() -> impl TypedValueParser<Value = (OsString, OsString)> {
+    OsStringValueParser::new().try_map(|text| {
+        variable(&text).ok_or_else(|| {
+            let name = text.display();
+            format!("{name} is not set; set it, or write --env {name}= to pass an empty value")
+        })
+    })
 }
 
 /// Returns the variable that `NAME=VALUE` or `NAME` describes. For `NAME` alone, the value comes from the environment of this

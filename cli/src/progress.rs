@@ -1,8 +1,11 @@
 //! Commands that watch a job, a batch, a run or a queue, and their progress bars.
 
 use crate::advice::Adviser;
+use crate::connect::Connection;
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::{Output, Render};
+use crate::output::{Output, Reader, Render};
+use crate::stuck::{Search, is_held_for_good};
+use crate::values::Values;
 use crate::view::{bar_line, details, more_dead, title, total};
 use futures::{Stream, StreamExt as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -12,7 +15,7 @@ use quorate_core::text::{count, on_one_line, printable};
 use quorate_work_queue::Queue;
 use quorate_work_queue::batches::Batch;
 use quorate_work_queue::machine::{
-    BatchState, BatchView, Counts, JobId, JobView, QueueEvent, QueueView, Rule, State,
+    BatchState, BatchView, Counts, DependencyId, JobId, JobView, QueueEvent, QueueView, Rule, State,
 };
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -83,7 +86,11 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                 last_response = Instant::now();
                 let changed = Some(change(&snapshot.view));
                 if output.streams() && printed != changed {
-                    output.print_next(&snapshot.view)?;
+                    let reader = output.print_change(&snapshot.view)?;
+                    if reader == Reader::Gone && snapshot.succeeded.is_none() {
+                        let text = format!("stdout was closed before the end of {subject}");
+                        return Err(Failure::temporary(text));
+                    }
                     printed = changed;
                 }
                 let is_waiting = !snapshot.waiting.is_empty();
@@ -156,10 +163,11 @@ async fn interruptible(
         .with_hint(Hint::command("", [command, "cancel", &id], "ends it")))
 }
 
-/// Watches a batch. A batch that is held by a dead job waits for an operator, so the command continues to watch it.
+/// Watches a batch until it is final, or until all that is left of it waits for dead jobs.
 pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) -> Outcome {
     // Caches the description of the dead jobs, together with the state of the batch in which it was read.
     let (mut described, mut notice) = (None, String::new());
+    let mut search = Search::new(queue);
     let get = async |previous: Option<&BatchView>| {
         let view = match previous {
             Some(previous) => batch.next_change(previous, BATCH_REFRESH).await?,
@@ -188,11 +196,19 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) ->
         let counts = view.counts;
         let done = counts.completed + counts.cancelled + view.skipped.min(counts.dead);
         let is_completed = view.state == BatchState::Completed;
+        let dependency = search.of_batch(&view).await;
+        let is_stuck = dependency.is_some() || is_held_for_good(&view);
+        let mut notice = notice.clone() + &waits_for(dependency, output.adviser());
+        if is_completed && counts.cancelled > 0 {
+            let jobs = count(counts.cancelled, "cancelled job");
+            notice += &format!("The batch is completed without {jobs}.\n");
+        }
+        let has_ended = view.state.is_final() || is_stuck;
         Ok(Snapshot {
             progress: Progress::Bar(done, total(&view), bar_line(&view)),
             waiting,
-            notice: notice.clone(),
-            succeeded: view.state.is_final().then_some(is_completed),
+            notice,
+            succeeded: has_ended.then_some(is_completed && counts.cancelled == 0),
             view,
         })
     };
@@ -235,12 +251,24 @@ async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView, adviser: &Adv
     }
 }
 
-/// Watches a job. The bar shows the progress that its worker reports.
-pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outcome {
+/// Returns the line about the dead dependency that ends a watch, if there is one.
+fn waits_for(dependency: Option<DependencyId>, adviser: &Adviser) -> String {
+    dependency.map_or_else(String::new, |id| {
+        let why = adviser.command(["why", &id.to_string()]);
+        format!("All that is left waits for the retry of {id}; {why} shows what has failed.\n")
+    })
+}
+
+/// Watches a job until it is final, or waits for a dead one. The bar shows the progress that its worker reports.
+pub(crate) async fn watch_job(to: &Connection, job: JobId, output: Output) -> Outcome {
+    let queue = &to.queue;
+    let mut loaded = Ok(());
+    let mut search = Search::new(queue);
     let get = async |previous: Option<&JobView>| {
-        let view = queue
+        let mut view = queue
             .wait_for(job, previous.map_or(Duration::ZERO, |_| REFRESH))
             .await?;
+        loaded = Values::new(to).load_job(&mut view).await;
         let progress = view.progress.clone().unwrap_or_default();
         let message = match (&view.progress, view.state) {
             (Some(progress), _) => progress.to_string(),
@@ -251,26 +279,30 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outc
             _ => String::new(),
         };
         let is_completed = view.state == State::Completed;
+        let dependency = search.of_job(&view).await;
+        let has_ended = view.state.is_final() || dependency.is_some();
         Ok(Snapshot {
             progress: Progress::Bar(progress.done as u64, progress.total as u64, message),
             waiting: details(&view.waiting),
-            notice: String::new(),
-            succeeded: view.state.is_final().then_some(is_completed),
+            notice: waits_for(dependency, output.adviser()),
+            succeeded: has_ended.then_some(is_completed),
             view,
         })
     };
     let change = |view: &JobView| (view.state, view.attempts.len());
     let watching = watch(output, format!("job {job}"), get, change);
-    interruptible(watching, "jobs", job).await
+    interruptible(watching, "jobs", job).await?;
+    loaded
 }
 
-/// Watches a queue until none of its jobs waits or runs, or, if `until_drained` is true, until its drain has ended.
+/// Watches a queue until none of its jobs can progress, or, if `until_drained` is true, until its drain has ended.
 pub(crate) async fn watch_queue(
     queue: &Queue,
     name: &str,
     until_drained: bool,
     output: Output,
 ) -> Outcome {
+    let mut search = Search::new(queue);
     let get = async |previous: Option<&QueueView>| {
         if previous.is_some() {
             tokio::time::sleep(REFRESH - PAUSE).await;
@@ -280,16 +312,18 @@ pub(crate) async fn watch_queue(
         let done = view.counts.completed + dead + view.counts.cancelled;
         let left = view.counts.unfinished();
         let is_drained = until_drained && !view.draining;
+        let dependency = search.of_queue(&view).await;
         let notice = if is_drained {
             end_of_drain(name, left)
         } else {
-            String::new()
+            waits_for(dependency, output.adviser())
         };
+        let has_ended = left == 0 || is_drained || dependency.is_some();
         Ok(Snapshot {
             progress: Progress::Bar(done, done + left, format!("{leased} running, {dead} dead")),
             waiting: obstacles(&view),
             notice,
-            succeeded: (left == 0 || is_drained).then_some(dead == 0),
+            succeeded: has_ended.then_some(left == 0 && dead == 0),
             view,
         })
     };

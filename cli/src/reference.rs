@@ -9,9 +9,21 @@ use std::fmt::Write as _;
 const HEAD: &str = "# Command line
 
 This page is generated from the definitions of the commands, and has all their flags. So has `quorate COMMAND --help-all`, while
-`--help` shows only those that concern the command. Each command also takes `--version`,
-and `-o table`, `json` or `yaml`. [Configuration](configuration.md) describes the flags that are listed as *settings*,
-which also apply to the subcommands of their command. [API conventions](api.md#command-line) lists the exit codes.
+`--help` leaves out the rare settings. Each command also takes `--version`, and each that prints a result takes `-o table`, `json` or
+`yaml`. [Configuration](configuration.md) describes the flags that are listed as *settings*.
+[API conventions](api.md#command-line) lists the exit codes.
+
+An option that would have no effect is refused with exit code 2, and so is one that is given twice:
+
+```text
+$ quorate pipeline run words.toml a.txt --servers queue-1:7072 --slots 4
+quorate: --slots needs --local
+hint: on a cluster, pass it to `quorate pipeline work --servers queue-1:7072`
+```
+
+This does not apply to variables and the configuration file, so `QUORATE_SERVERS` can stay set for a command with `--local`.
+`--dry-run` accepts the options of the real command. `--yes`, `--log`, `--log-format` and `--work-dir` are also valid if there is no
+question, no log or no directory.
 
 | Command | Purpose |
 | --- | --- |
@@ -19,13 +31,14 @@ which also apply to the subcommands of their command. [API conventions](api.md#c
 
 fn reference() -> String {
     let root = Cli::command();
+    let described = Cli::described();
     let mut page = HEAD.to_owned();
     for command in visible_subcommands(&root) {
         let (name, about) = (command.get_name(), cell(command.get_about()));
         writeln!(page, "| [`{name}`](#quorate-{name}) | {about} |").unwrap();
     }
     for command in visible_subcommands(&root) {
-        describe(&mut page, &["quorate"], command);
+        describe(&mut page, &["quorate"], command, &described);
     }
     page
 }
@@ -34,8 +47,9 @@ fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|it| !it.is_hide_set())
 }
 
-/// Appends the section of a command, and those of its subcommands.
-fn describe(page: &mut String, parents: &[&str], command: &Command) {
+/// Appends the section of a command, and those of its subcommands. `parent` is from [`Cli::described`].
+fn describe(page: &mut String, parents: &[&str], command: &Command, parent: &Command) {
+    let described = parent.find_subcommand(command.get_name()).unwrap();
     let words = [parents, &[command.get_name()]].concat();
     let (level, path) = ("#".repeat(words.len()), words.join(" "));
     let about = command.get_long_about().or(command.get_about());
@@ -55,22 +69,42 @@ fn describe(page: &mut String, parents: &[&str], command: &Command) {
     writeln!(page, "\n```text\n{usage}\n```").unwrap();
 
     let arguments = built.get_arguments().filter(|it| !it.is_hide_set());
-    let (settings, own): (Vec<_>, Vec<_>) =
-        arguments.partition(|argument| setting_of(argument).is_some());
+    let own: Vec<&Arg> = arguments
+        .filter(|argument| setting_of(argument).is_none())
+        .collect();
     if !own.is_empty() {
         page.push_str("\n| Argument | Default | Meaning |\n| --- | --- | --- |\n");
         own.into_iter().for_each(|it| page.push_str(&row(it)));
     }
-    if !settings.is_empty() {
-        let flags = settings.iter().filter_map(|it| it.get_long());
-        let flags = Vec::from_iter(flags.map(|flag| format!("`--{flag}`")));
-        writeln!(page, "\nSettings: {}", flags.join(", ")).unwrap();
+    if !command.has_subcommands() {
+        describe_modes(page, &words[1..], described);
     }
     if let Some(notes) = command.get_after_long_help().or(command.get_after_help()) {
         writeln!(page, "\n```text\n{}\n```", notes.to_string().trim_end()).unwrap();
     }
     for subcommand in visible_subcommands(command) {
-        describe(page, &words, subcommand);
+        describe(page, &words, subcommand, described);
+    }
+}
+
+/// Appends the settings that a command reads, and the rules for its options.
+fn describe_modes(page: &mut String, words: &[&str], command: &Command) {
+    let mut flags = Vec::new();
+    let mut settings = Vec::new();
+    for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
+        let Some(long) = flag.get_long() else {
+            continue;
+        };
+        flags.push(format!("--{long}"));
+        settings.extend(setting_of(flag).map(|_| format!("`--{long}`")));
+    }
+    if !settings.is_empty() {
+        writeln!(page, "\nSettings: {}", settings.join(", ")).unwrap();
+    }
+    let words: Vec<String> = words.iter().map(ToString::to_string).collect();
+    let rules = crate::options::sentences(&words, &flags);
+    if !rules.is_empty() {
+        writeln!(page, "\n- {}", rules.join("\n- ")).unwrap();
     }
 }
 

@@ -65,6 +65,16 @@ class ChartTest(unittest.TestCase):
         env = [{"name": "MODEL", "value": "big"}, {"name": "QUORATE_LOG", "value": "debug"}]
         self.assertIn('"/work/jobs","--env=MODEL","--","/w"', self.rendered({"workers": [WORKER | {"env": env}]}))
 
+    def test_an_optional_variable_of_a_command_is_empty_if_its_key_is_missing(self):
+        key = {"name": "tuning", "key": "value"}
+        env = [
+            {"name": "REGION", "valueFrom": {"configMapKeyRef": key | {"optional": True}}},
+            {"name": "MODEL", "valueFrom": {"configMapKeyRef": key}},
+        ]
+        text = self.rendered({"workers": [WORKER | {"env": env}]})
+        self.assertIn('"REGION": ""', text)
+        self.assertNotIn('"MODEL": ""', text)
+
     def test_cert_manager_issues_each_certificate_that_a_pod_mounts(self):
         text = self.rendered({"tls": {"source": "cert-manager", "issuerRef": {"name": "a"}}, "workers": [WORKER]})
         mounted, issued = (set(re.findall(rf"{key}: ([\w-]+-tls)", text)) for key in (" name", "secretName"))

@@ -24,7 +24,7 @@ With this adapters.toml:
   http = \"http://127.0.0.1:8080/status.json\"
   metrics.shop_orders_total = { pointer = \"/orders\" }
 
-`quorate run` and `quorate work` accept the same file, and can also convert the output of the application.")]
+`quorate run` and `quorate work` accept the same file. With logs = true, they also convert the output of the application.")]
 pub(crate) struct Adapt {
     #[command(flatten)]
     flags: AdaptFlags,
@@ -49,9 +49,7 @@ async fn serve(settings: &Settings) -> Outcome {
              [statsd]",
         ));
     }
-    if adapters.has_logs {
-        tracing::warn!("logs = true has no effect; start the application with `quorate run`");
-    }
+    adapters.refuse_logs()?;
     adapters.serve("adapt", settings, &shutdown)?;
     shutdown.wait().await;
     Ok(())

@@ -1,17 +1,18 @@
 //! `quorate batch`: jobs that belong together, and the job that follows them.
 
 use super::queue::note_if_queue_is_new;
-use crate::connect;
+use crate::connect::{self, Connection};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::progress::watch_batch;
+use crate::values::Values;
 use crate::view::Page;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_runner::inputs::job_of;
 use quorate_work_queue::Queue;
 use quorate_work_queue::batches::Batch as Handle;
-use quorate_work_queue::machine::{BatchId, OnDead, limits};
+use quorate_work_queue::machine::{BatchId, BatchView, OnDead, limits};
 
 /// Manage batches: groups of jobs that are tracked together
 #[derive(Debug, Args)]
@@ -67,7 +68,7 @@ enum Command {
     /// Cancel a batch and its jobs
     #[command(after_help = "Example:\n  quorate batch cancel b10000000000000003")]
     Cancel(One),
-    /// Watch a batch until it is final; exits 0 only if it was completed
+    /// Watch a batch until it is final or waits for dead jobs; exits 0 only if it was completed, and no job was cancelled
     #[command(after_help = "Example:\n  quorate batch watch b10000000000000003 && echo done")]
     Watch(One),
 }
@@ -83,13 +84,13 @@ struct One {
 pub(super) struct Options {
     /// Run a job in this queue when all jobs of the batch are final
     #[arg(long, value_name = "QUEUE")]
-    pub(super) join: Option<String>,
+    join: Option<String>,
     /// Its payload: JSON, or any text
-    #[arg(long, value_name = "PAYLOAD", requires = "join")]
+    #[arg(long, value_name = "PAYLOAD")]
     join_payload: Option<String>,
-    /// Action if a job is dead
-    #[arg(long, value_enum, default_value_t = OnDeadArg::Hold)]
-    on_dead: OnDeadArg,
+    /// Action if a job is dead [default: hold]
+    #[arg(long, value_enum)]
+    on_dead: Option<OnDeadArg>,
     /// If a batch with this key exists, use it instead of creating another
     #[arg(long, value_name = "KEY")]
     pub(super) key: Option<String>,
@@ -108,11 +109,8 @@ enum OnDeadArg {
 impl Options {
     /// Creates the batch, or returns the existing batch that has the same key.
     pub(super) async fn create(&self, client: &Queue, queue: &str) -> Outcome<Handle> {
-        let mut batch = client.batch(queue).on_dead(match self.on_dead {
-            OnDeadArg::Hold => OnDead::Hold,
-            OnDeadArg::Join => OnDead::Join,
-            OnDeadArg::Cancel => OnDead::Cancel,
-        });
+        let on_dead = self.on_dead().unwrap_or(OnDead::Hold);
+        let mut batch = client.batch(queue).on_dead(on_dead);
         if let Some(key) = &self.key {
             batch = batch.key(key);
         }
@@ -120,13 +118,49 @@ impl Options {
             let payload = self.join_payload.as_deref().unwrap_or("{}");
             batch = batch.join_job(join, job_of(payload));
         }
-        Ok(batch.create().await?)
+        let batch = batch.create().await?;
+        if batch.is_existing() {
+            self.check_same(&batch.view().await?)?;
+        }
+        Ok(batch)
+    }
+
+    fn on_dead(&self) -> Option<OnDead> {
+        self.on_dead.map(|action| match action {
+            OnDeadArg::Hold => OnDead::Hold,
+            OnDeadArg::Join => OnDead::Join,
+            OnDeadArg::Cancel => OnDead::Cancel,
+        })
+    }
+
+    /// Fails if the batch that has the key was created with other options, which these cannot change.
+    fn check_same(&self, existing: &BatchView) -> Outcome {
+        let is_other_join = |join: &String| match &existing.join_queue {
+            Some(queue) => queue.as_str() != join,
+            // The queue is unknown once the join job is no longer stored.
+            None => existing.join.is_none(),
+        };
+        let option = if self.join.as_ref().is_some_and(is_other_join) {
+            "--join"
+        } else if self
+            .on_dead()
+            .is_some_and(|given| given != existing.on_dead)
+        {
+            "--on-dead"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::refused(format!(
+            "the batch {} has this key, and was created without this {option}; use another key, or repeat its options",
+            existing.id
+        )))
     }
 }
 
 impl Batch {
     pub(crate) async fn run(self, output: Output) -> Outcome {
-        let client = &connect::queue(&self.client)?;
+        let to = &Connection::of_cluster(connect::settings(&self.client)?)?;
+        let client = &to.queue;
         let batch = match self.command {
             Command::List { limit } => {
                 let page = Page::read(limit, async |limit| client.batches(limit).await).await?;
@@ -134,7 +168,11 @@ impl Batch {
             }
             Command::Results { batch, limit } => {
                 let batch = client.open_batch(batch);
-                let page = Page::read(limit, async |limit| batch.children(limit).await).await?;
+                let mut page = Page::read(limit, async |limit| batch.children(limit).await).await?;
+                let mut values = Values::new(to);
+                for child in &mut page.items {
+                    values.load_child(child).await?;
+                }
                 return page.print(output, "raise --limit");
             }
             Command::Watch(One { batch }) => {

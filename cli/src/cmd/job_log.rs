@@ -31,43 +31,30 @@ impl JobLog {
     pub(super) async fn run(&self, to: Connection, output: Output) -> Outcome {
         let job = to.queue.get(self.job).await?;
         let attempt = self.select(&job)?;
-        let tail = Bytes::copy_from_slice(attempt.log_tail.as_bytes());
+        let tail = attempt.log_tail.as_bytes();
         let is_tail_cut = tail.len() + char::MAX.len_utf8() > limits::LOG_TAIL_BYTES_MAX;
-        let (log, is_truncated) = match &attempt.log {
-            Some(file) => match read(&to, file).await {
-                Ok(log) => (log, false),
-                Err(failure) if tail.is_empty() => return Err(failure),
-                Err(failure) if is_tail_cut => {
-                    output.warn(format_args!("this is only the end of the log: {failure}"));
-                    (tail, true)
-                }
-                Err(_) => (tail, false),
-            },
-            None if is_tail_cut => {
-                output
-                    .warn("this is only the end of the log; a worker with a blob store keeps more");
-                (tail, true)
-            }
-            None => (tail, false),
+        let stored = match &attempt.log {
+            Some(file) => Some(read(&to, file).await),
+            None => None,
         };
         // A pager can wait for hours, and must not keep a run from starting.
         to.close().await;
 
-        let text = String::from_utf8_lossy(&log);
-        if output.format() != Format::Table {
-            return output.print_document(&serde_json::json!({
-                "job_id": job.id, "attempt": attempt.number, "log": text, "truncated": is_truncated,
-            }));
+        let print = |log: &[u8], is_truncated| print(&job, attempt, log, is_truncated, output);
+        match stored {
+            Some(Ok(log)) => print(&log, false),
+            Some(Err(failure)) if tail.is_empty() => Err(failure),
+            Some(Err(failure)) if is_tail_cut => {
+                print(tail, true)?;
+                Err(failure.within("this is only the end of the log"))
+            }
+            None if is_tail_cut => {
+                output
+                    .warn("this is only the end of the log; a worker with a blob store keeps more");
+                print(tail, true)
+            }
+            Some(Err(_)) | None => print(tail, false),
         }
-        if log.is_empty() {
-            output.notice(format_args!(
-                "Attempt {} has no log: it has printed nothing, its result was cached, or its worker has no blob store.",
-                attempt.number
-            ));
-        } else if std::io::stdout().is_terminal() {
-            return write_out((visible_lines(&text).join("\n") + "\n").as_bytes());
-        }
-        write_out(&log)
     }
 
     fn select<'a>(&self, job: &'a JobView) -> Outcome<&'a Attempt> {
@@ -92,6 +79,30 @@ impl JobLog {
         let hint = Hint::command("", ["jobs", "get", &id], "lists its attempts");
         Err(Failure::refused(problem).with_hint(hint))
     }
+}
+
+fn print(
+    job: &JobView,
+    attempt: &Attempt,
+    log: &[u8],
+    is_truncated: bool,
+    output: Output,
+) -> Outcome {
+    let text = String::from_utf8_lossy(log);
+    if output.format() != Format::Table {
+        return output.print_document(&serde_json::json!({
+            "job_id": job.id, "attempt": attempt.number, "log": text, "truncated": is_truncated,
+        }));
+    }
+    if log.is_empty() {
+        output.notice(format_args!(
+            "Attempt {} has no log: it has printed nothing, its result was cached, or its worker has no blob store.",
+            attempt.number
+        ));
+    } else if std::io::stdout().is_terminal() {
+        return write_out((visible_lines(&text).join("\n") + "\n").as_bytes());
+    }
+    write_out(log)
 }
 
 async fn read(to: &Connection, file: &Blob) -> Outcome<Bytes> {

@@ -7,6 +7,7 @@ use crate::connect::Target;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::progress::{print_events, watch_job};
+use crate::values::Values;
 use crate::view::Page;
 use clap::{Args, Subcommand};
 use quorate_core::error::Hint;
@@ -75,7 +76,7 @@ A worker stores the last 1 MiB in the blob store when the attempt ends. Without 
 The files of a batch are called INDEX-NAME. Those of its join job keep their names. The result of a job is in result.json.
 Existing files are not replaced. The command fails if a job is not completed, after it has copied the others.")]
     Outputs(Outputs),
-    /// Watch a job until it is final; exits 0 only if it was completed
+    /// Watch a job until it is final or waits for a dead one; exits 0 only if it was completed
     #[command(after_help = "Example:\n  quorate jobs watch j10000000000000007 && echo done")]
     Watch {
         /// The job
@@ -136,7 +137,7 @@ impl Jobs {
             Command::Watch { job } => {
                 // `watch_job` retries during an outage, so this request comes first to report a wrong address.
                 client.get(*job).await?;
-                return watch_job(client, *job, output).await;
+                return watch_job(&to, *job, output).await;
             }
             Command::Events { job, after } => {
                 return print_events(client.job_events(*job, *after).await?, output).await;
@@ -191,15 +192,18 @@ impl Jobs {
             return Err(failure);
         }
         for &job in jobs {
-            let view = client.get(job).await.map_err(|error| match self.command {
+            let mut view = client.get(job).await.map_err(|error| match self.command {
                 Command::Get(_) => error,
                 _ => error.after_execution(),
             })?;
+            // Only a completed job has a result, and the other commands do not act on one.
+            let loaded = Values::new(&to).load_job(&mut view).await;
             if jobs.len() == 1 {
                 output.print(&view)?;
             } else {
                 output.print_next(&view)?;
             }
+            loaded?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use crate::args::Cli;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
-use clap::{Args, CommandFactory as _};
+use clap::Args;
 use std::path::PathBuf;
 
 /// Write a manual page for each command
@@ -19,7 +19,7 @@ impl Man {
     pub(crate) fn run(self, output: Output) -> Outcome {
         let dir = self.dir.display().to_string();
         std::fs::create_dir_all(&self.dir)
-            .and_then(|()| clap_mangen::generate_to(Cli::command(), &self.dir))
+            .and_then(|()| clap_mangen::generate_to(Cli::described(), &self.dir))
             .map_err(|error| {
                 let message = format!("cannot write to {dir}: {error}; name another directory");
                 Failure::new(Exit::Unavailable, message)

@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 
 /// The number of jobs in each state whose origins are read. Each comes with its payload.
 const SAMPLE_MAX: usize = 100;
+/// The states in which a dead letter can return.
+const LETTER_STATES: [State; 3] = [State::Ready, State::Delayed, State::Dead];
 
 /// Returns the origins of the jobs in `queue` that no longer exist. With `only`, it examines only that origin.
 pub(super) async fn deleted(
@@ -29,11 +31,34 @@ pub(super) async fn deleted(
     Ok(deleted)
 }
 
+/// Whether the filter selects a letter in `queue` that has come from one of these origins.
+pub(super) async fn has_letters(
+    client: &Queue,
+    queue: &str,
+    mut filter: JobFilter,
+    origins: Vec<Name>,
+) -> bool {
+    let states = filter
+        .state
+        .map_or(LETTER_STATES.to_vec(), |state| vec![state]);
+    for origin in origins {
+        filter.origin = Some(origin);
+        for &state in &states {
+            filter.state = Some(state);
+            let jobs = client.jobs(queue, filter.clone(), SAMPLE_MAX).await;
+            if jobs.iter().flatten().any(|job| job.moved_to.is_none()) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
 /// A cause names the origin only of letters without an attempt in a dead-letter queue, so this also reads the oldest jobs.
 async fn all(client: &Queue, queue: &str) -> Result<BTreeSet<Name>, Error> {
     let causes = client.causes(queue).await?.items.into_iter();
     let mut origins: BTreeSet<Name> = causes.filter_map(|cause| cause.origin).collect();
-    for state in [State::Ready, State::Delayed, State::Dead] {
+    for state in LETTER_STATES {
         let mut filter = JobFilter::default();
         filter.state = Some(state);
         let jobs = client.jobs(queue, filter, SAMPLE_MAX).await?;

@@ -52,8 +52,9 @@ enum Command {
 A stage is a command as for `quorate work`, whose result.json and output files are the next item.
 It also receives these variables:
   WORK_RUN, WORK_STAGE    the run and the stage
-  WORK_EMIT_FILE          each line that the command appends becomes an item
-  WORK_OUTPUT_DIR/items/  each entry becomes an item, at once if it is renamed into place
+  WORK_EMIT_FILE          with emits = true: each line that the command appends becomes an item
+  WORK_OUTPUT_DIR/items/  with emits = true: each entry becomes an item, at once if it is
+                          renamed into place
   WORK_ROUTE_FILE         a splitter writes the routes of its item here, one per line
   WORK_MANIFEST_FILE      for a join or reduce stage: its items, whose payloads are the lines of
                           WORK_ITEM_FILE, and whose files are in WORK_INPUT_DIR
@@ -62,7 +63,7 @@ It also receives these variables:
   WORK_ORIGIN_STEM        the same for the input of the run from which the item comes
   WORK_PARAM_NAME         the value of each parameter
   WORK_FILES_DIR          the declared files
-A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_code.")]
+A filter keeps its item with exit code 0, and drops it with its drop_exit_code.")]
     Work(Box<Work>),
     /// Run a pipeline, or continue the run that the same command has started
     #[command(after_help = "Examples:
@@ -97,7 +98,7 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
     /// Show a run: the state, counts and rate of each stage, and the time left
     #[command(after_help = "Example:\n  quorate pipeline get words r10000000000000003")]
     Get(WithClient<RunArgs>),
-    /// Watch a run until it is final; exits 0 only if it was completed
+    /// Watch a run until it ends or cannot progress; exits 0 only if it was completed
     #[command(after_help = "Example:\n  quorate pipeline watch words && echo done")]
     Watch {
         #[command(flatten)]
@@ -165,7 +166,7 @@ struct Work {
     #[arg(long, value_name = "IMAGE", conflicts_with = "engine")]
     in_image: Option<String>,
     /// The variables of that image for the commands, as `env -0` prints them
-    #[arg(long, value_name = "FILE", requires = "in_image")]
+    #[arg(long, value_name = "FILE")]
     image_env: Option<PathBuf>,
     #[command(flatten)]
     options: WorkerOptions,
@@ -277,6 +278,12 @@ impl Pipeline {
             }
             Command::Show(WithClient { args, client }) => block_on(async {
                 let definition = Definition::of(&args.pipeline)?;
+                if let Some(flag) = client.flag().filter(|_| definition.spec.is_some()) {
+                    return Err(Failure::usage(format!(
+                        "{flag} has no effect on a file; remove {flag}, or pass the name {} to show the stored pipeline",
+                        definition.name
+                    )));
+                }
                 let spec = match definition.spec {
                     Some(spec) => spec,
                     None => {
@@ -375,6 +382,7 @@ impl Pipeline {
 impl Work {
     fn run(self, output: Output) -> Outcome {
         let (name, spec) = definition::read(&self.file)?;
+        self.options.stage_options().check(&spec)?;
         let shards = spec
             .stages
             .iter()
@@ -393,7 +401,13 @@ impl Work {
             .as_deref()
             .map_or(Ok(Vec::new()), image_env::read)?;
         images.own = self.in_image.map(|reference| OwnImage { reference, env });
-        let task = JobExecutor::Command(Vec::new());
+        // The agent replaces it for each stage. Only its kind matters here.
+        let has_command = spec.stages.iter().any(|stage| !stage.command.is_empty());
+        let task = if has_command {
+            JobExecutor::Command(Vec::new())
+        } else {
+            JobExecutor::Http(String::new())
+        };
         self.options.run(
             name.as_str(),
             task,

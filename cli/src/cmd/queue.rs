@@ -48,7 +48,7 @@ enum Command {
     Get {
         #[command(flatten)]
         one: One,
-        /// Watch the queue until no job waits or runs; exits 0 only if no job is dead
+        /// Watch the queue until no job can progress; exits 0 only if no job is dead or unfinished
         #[arg(long)]
         watch: bool,
     },
@@ -82,7 +82,7 @@ enum Command {
     Drain {
         #[command(flatten)]
         one: One,
-        /// Watch the queue until the drain ends; exits 0 only if no job is dead
+        /// Watch the queue until the drain ends; exits 0 only if no job is dead or unfinished
         #[arg(long)]
         watch: bool,
     },

@@ -5,7 +5,7 @@ use super::origins;
 use crate::advice::Adviser;
 use crate::confirm::{can_ask, cluster_name, confirm};
 use crate::connect::Connection;
-use crate::errors::Outcome;
+use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
 use crate::parse;
 use crate::view::AffectedJobs;
@@ -83,8 +83,9 @@ impl RetryOptions {
                 self.queue
             ));
         }
+        let mut deleted = Vec::new();
         if let Some(source) = &source {
-            self.report_deleted_origins(client, source, output).await;
+            deleted = self.report_deleted_origins(client, source, output).await;
         }
         if jobs == 0 {
             self.filter
@@ -93,6 +94,11 @@ impl RetryOptions {
         }
         if let Ok(Some(advice)) = self.jobs_left_out(client, jobs, output.adviser()).await {
             output.notice(advice);
+        }
+        let has_reached_max = self.max.is_some_and(|max| jobs >= u64::from(max));
+        let filter = self.filter.filter();
+        if !has_reached_max && origins::has_letters(client, &self.queue, filter, deleted).await {
+            return Err(Failure::silent(Exit::Refused));
         }
         Ok(())
     }
@@ -119,16 +125,22 @@ impl RetryOptions {
         }
     }
 
-    /// Prints each origin that no longer exists, with the command that moves its letters.
-    async fn report_deleted_origins(&self, client: &Queue, source: &QueueView, output: Output) {
+    /// Prints and returns each origin that no longer exists, with the command that moves its letters.
+    async fn report_deleted_origins(
+        &self,
+        client: &Queue,
+        source: &QueueView,
+        output: Output,
+    ) -> Vec<Name> {
         let deleted = origins::deleted(client, &self.queue, self.filter.origin.as_ref()).await;
+        let deleted = deleted.unwrap_or_default();
         // After the deletion of its last origin, a queue is no dead-letter queue, and only their state selects its letters.
         let state: &[&str] = if source.is_dead_letter_queue {
             &[]
         } else {
             &["--state", "ready"]
         };
-        for origin in deleted.unwrap_or_default() {
+        for origin in &deleted {
             let options = [state, &["--origin", origin.as_str(), "--to", "QUEUE"]].concat();
             let command = self.command(output.adviser(), &self.queue, &options);
             output.notice(format!(
@@ -136,6 +148,7 @@ impl RetryOptions {
                 self.queue
             ));
         }
+        deleted
     }
 
     /// Returns the number of jobs that the redrive would select after a change of its options.

@@ -67,7 +67,7 @@ pub(crate) struct Run {
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     /// How long the application waits for the cluster
-    #[arg(long, value_name = "TIME", default_value = "30s", requires = "pattern", value_parser = crate::parse::time)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::parse::time)]
     wait: Duration,
     #[command(flatten)]
     flags: RunFlags,

@@ -55,13 +55,13 @@ pub(super) struct QueueOptions {
     #[arg(long, value_name = "N|off", value_parser = or_off(f64::from_str))]
     rate: Option<OrOff<f64>>,
     /// Jobs that can start at once after a pause; by default those of one second
-    #[arg(long, value_name = "N", requires = "rate")]
+    #[arg(long, value_name = "N")]
     burst: Option<u32>,
     /// The rate for each concurrency key
     #[arg(long, value_name = "N|off", value_parser = or_off(f64::from_str))]
     rate_per_key: Option<OrOff<f64>>,
     /// The burst for each concurrency key
-    #[arg(long, value_name = "N", requires = "rate_per_key")]
+    #[arg(long, value_name = "N")]
     burst_per_key: Option<u32>,
     /// Whether fairness keys take turns
     #[arg(long, value_parser = parse::choice::<Fairness>(&["none", "weighted"]))]
@@ -76,13 +76,13 @@ pub(super) struct QueueOptions {
     #[arg(long, value_name = "N|off", value_parser = or_off(u32::from_str))]
     quarantine: Option<OrOff<u32>>,
     /// Time until the probation of that worker [default: 1m]
-    #[arg(long, value_name = "TIME", requires = "quarantine", value_parser = parse::millis)]
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
     quarantine_for: Option<u64>,
     /// Copy an idempotent job that runs for longer than this share of the others, such as 0.95
     #[arg(long, value_name = "QUANTILE|off", value_parser = or_off(f64::from_str))]
     speculation: Option<OrOff<f64>>,
     /// Maximum number of copies, as a share of all other attempts [default: 0.1]
-    #[arg(long, value_name = "SHARE", requires = "speculation")]
+    #[arg(long, value_name = "SHARE")]
     speculation_budget: Option<f64>,
 }
 

@@ -51,7 +51,7 @@ struct Schema {
     #[arg(long, value_name = "NAME")]
     election_schema: Option<String>,
     /// Print only the changes to the queue's tables of version 0.1.1, for servers whose role does not own them
-    #[arg(long)]
+    #[arg(long, conflicts_with = "election_schema")]
     upgrade: bool,
 }
 
@@ -98,11 +98,6 @@ impl Store {
 
 impl Schema {
     fn run(self, url: Option<&str>, output: Output) -> Outcome {
-        if matches!(self.pattern, Some(Replicated::LeaderElection)) && self.schema.is_some() {
-            return Err(Failure::config(
-                "--schema applies only to the work queue; use --election-schema",
-            ));
-        }
         let schemas = Schemas::new(url, self.schema.as_deref(), self.election_schema.as_deref());
         let schemas = schemas.map_err(|error| failure_of(&error))?;
         let sql = match (self.pattern, self.upgrade) {

@@ -12,7 +12,7 @@ use crate::runtime::block_on;
 use crate::table::Table;
 use clap::Args;
 use quorate_core::clock;
-use quorate_core::error::Hint;
+use quorate_core::error::{Code, Error, Hint};
 use quorate_core::retry::lacks_room;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::text;
@@ -60,9 +60,12 @@ pub(crate) struct Submit {
     /// Payloads, one for each job: JSON, or any text
     #[arg(value_name = "PAYLOAD", group = "source")]
     payloads: Vec<String>,
-    /// One job for each file that matches one of these patterns
+    /// One job for each file or directory that matches one of these patterns
     #[arg(long, value_name = "PATTERN", num_args = 1.., group = "source")]
     glob: Vec<String>,
+    /// Leave out the files and directories with this name or path, which can have wildcards; can be repeated
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
     /// One job for each line of stdin
     #[arg(long, group = "source")]
     lines: bool,
@@ -86,7 +89,7 @@ pub(crate) struct Submit {
     #[arg(long, value_name = "ID")]
     depends_on: Vec<DependencyId>,
     /// Action if a dependency is dead or cancelled [default: wait]
-    #[arg(long, value_name = "ACTION", requires = "depends_on", value_parser = parse::choice::<OnDeadDependency>(&["wait", "fail", "run"]))]
+    #[arg(long, value_name = "ACTION", value_parser = parse::choice::<OnDeadDependency>(&["wait", "fail", "run"]))]
     on_dead_dependency: Option<OnDeadDependency>,
     /// Failed attempts before a job is dead; by default the setting of the queue
     #[arg(long, value_name = "N")]
@@ -98,10 +101,10 @@ pub(crate) struct Submit {
     #[arg(long, value_name = "TEMPLATE")]
     dedupe: Option<String>,
     /// Free the key when the job has begun or is final; by default it applies while the job is stored
-    #[arg(long, value_name = "EVENT", requires = "dedupe", value_parser = parse::choice::<DedupeUntil>(&["begun", "final"]))]
+    #[arg(long, value_name = "EVENT", value_parser = parse::choice::<DedupeUntil>(&["begun", "final"]))]
     dedupe_until: Option<DedupeUntil>,
     /// Free the key after this time
-    #[arg(long, value_name = "TIME", requires = "dedupe", conflicts_with = "dedupe_until", value_parser = parse::millis)]
+    #[arg(long, value_name = "TIME", conflicts_with = "dedupe_until", value_parser = parse::millis)]
     dedupe_window: Option<u64>,
     /// Label of each job; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
@@ -118,7 +121,7 @@ pub(crate) struct Submit {
     batch: bool,
     #[command(flatten, next_help_heading = "Batch")]
     options: Options,
-    /// Watch the batch until it is final; exits 0 only if it was completed
+    /// Watch the batch until it is final or waits for dead jobs; exits 0 only if it was completed, and no job was cancelled
     #[arg(long, help_heading = "Batch")]
     watch: bool,
 
@@ -128,17 +131,6 @@ pub(crate) struct Submit {
 
 impl Submit {
     pub(crate) fn run(self, output: Output) -> Outcome {
-        if !self.batch && (self.options.join.is_some() || self.options.key.is_some()) {
-            return Err(Failure::usage("--join and --key need --batch"));
-        }
-        if self.watch && !self.batch {
-            let hint = Hint::command(
-                "to watch a single job, pass its ID to",
-                ["jobs", "watch"],
-                "",
-            );
-            return Err(Failure::usage("--watch needs --batch").with_hint(hint));
-        }
         self.queue()?;
         let jobs = self.jobs()?;
         let items = self
@@ -168,7 +160,10 @@ impl Submit {
 
     fn source(&self) -> Outcome<Source> {
         match (self.lines, self.json_lines) {
-            _ if !self.glob.is_empty() => Ok(Source::Files(self.glob.clone())),
+            _ if !self.glob.is_empty() => Ok(Source::Files {
+                patterns: self.glob.clone(),
+                exclude: self.exclude.clone(),
+            }),
             (true, _) => Ok(Source::Lines),
             (_, true) => Ok(Source::JsonLines),
             _ if !self.payloads.is_empty() => Ok(Source::Arguments(self.payloads.clone())),
@@ -248,6 +243,7 @@ impl Submit {
             jobs: Vec::new(),
         };
         while let Some(chunk) = chunks.next().await {
+            let mut is_other_batch = false;
             let sent = async {
                 let mut items = chunk.map_err(Failure::usage)?;
                 upload_files(client, blobs, &mut items).await?;
@@ -257,7 +253,10 @@ impl Submit {
                 let mut items = items.iter();
                 // One chunk may need several requests, because a template can make a job much larger than its item.
                 for request in requests(jobs) {
-                    let enqueued = add(client, self.queue()?, request, output).await?;
+                    let added = add(client, self.queue()?, request, output).await;
+                    let enqueued = added.inspect_err(|error| {
+                        is_other_batch = error.code == Code::IdempotencyMismatch;
+                    })?;
                     let enqueued = enqueued.into_iter().zip(items.by_ref());
                     let rows = enqueued.map(|(job, item)| Row {
                         id: job.id.to_string(),
@@ -269,9 +268,8 @@ impl Submit {
                 Ok(())
             };
             match sent.await {
-                // The batch was sealed before, so the advice of `interrupted` does not apply. The error itself says how to
-                // enqueue further jobs.
-                Err(failure) if is_sealed => return Err(failure),
+                // The same command cannot continue a batch that is sealed or has other jobs. The error itself says what to do.
+                Err(failure) if is_sealed || is_other_batch => return Err(failure),
                 sent => sent.map_err(|failure| self.interrupted(&submitted, failure))?,
             }
         }
@@ -334,15 +332,15 @@ async fn add(
     queue: &str,
     jobs: Vec<NewJob>,
     output: Output,
-) -> Outcome<Vec<Enqueued>> {
+) -> Result<Vec<Enqueued>, Error> {
     let mut full_since = None;
     loop {
         let error = match client.add(queue, jobs.clone()).await {
             Err(error) if lacks_room(&error) => error,
-            result => return Ok(result?),
+            result => return result,
         };
         if client.inspect(queue).await.is_ok_and(|view| view.draining) {
-            return Err(error.into());
+            return Err(error);
         }
         let since = full_since.get_or_insert_with(|| {
             let note = format!("waiting up to {FULL_WAIT_MAX:?} for room: {}", error.detail);
@@ -350,7 +348,7 @@ async fn add(
             Instant::now()
         });
         if since.elapsed() >= FULL_WAIT_MAX {
-            return Err(error.into());
+            return Err(error);
         }
         tokio::time::sleep(FULL_WAIT_MAX / 20).await;
     }

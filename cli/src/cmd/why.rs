@@ -12,6 +12,7 @@ use quorate_core::client::Cluster;
 use quorate_core::error::Hint;
 use quorate_core::runtime::cluster::usage_hints;
 use quorate_runner::definition::Definition;
+use quorate_runner::failures::declines;
 use quorate_work_queue::batches::BatchId;
 use quorate_work_queue::errors::Code;
 use quorate_work_queue::jobs::{Rule, State};
@@ -105,11 +106,30 @@ async fn reasons(client: &Queue, subject: Option<&str>, adviser: &Adviser) -> Ou
         .into_iter()
         .flat_map(|queue| Reason::of_queue(queue, adviser))
         .collect();
+    if subject.is_none() {
+        reasons.extend(of_declined_runs(client).await);
+    }
     let schedules = client.schedules().await?.into_iter();
     let schedules =
         schedules.filter(|view| subject.is_none_or(|queue| view.schedule.queue.as_str() == queue));
     reasons.extend(schedules.flat_map(Reason::of_schedule));
     Ok(reasons)
+}
+
+/// Returns why workers take no jobs of unfinished runs. It leaves out the pipelines that this client cannot read.
+async fn of_declined_runs(client: &Queue) -> Vec<Reason> {
+    let mut reasons = Vec::new();
+    for pipeline in client.pipelines().await.unwrap_or_default() {
+        let runs = client.runs(pipeline.name.as_str(), usize::MAX).await;
+        let unfinished = runs.iter().flatten().filter(|run| !run.state.is_final());
+        reasons.extend(unfinished.take(RUNS_MAX).flat_map(of_declining_workers));
+    }
+    reasons
+}
+
+fn of_declining_workers(run: &RunView) -> impl Iterator<Item = Reason> {
+    let texts = declines(run).into_iter();
+    texts.map(|text| Reason::remark("run", &run.id, &text))
 }
 
 /// Returns the largest queues if the memory of the cluster is almost full. `is_refused` says that leases are refused for it.
@@ -196,6 +216,7 @@ async fn of_runs(client: &Queue, runs: &[RunView], adviser: &Adviser) -> Outcome
     let (mut reasons, mut queues) = (Vec::new(), BTreeSet::new());
     for run in runs {
         reasons.push(Reason::of_run(run));
+        reasons.extend(of_declining_workers(run));
         let dead = run.stages.iter().flat_map(|stage| &stage.dead_jobs);
         let more = more_dead(unskipped_dead(run), dead.clone().take(DEAD_MAX).count());
         for &job in dead.take(DEAD_MAX) {

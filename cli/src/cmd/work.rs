@@ -6,6 +6,7 @@ use crate::connect;
 use crate::endpoint::EndpointFlags;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
+use crate::pipeline::stage_options::StageOptions;
 use crate::runtime::cannot_start;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
@@ -86,7 +87,8 @@ headers: Work-Job-Id for WORK_JOB_ID. Those with paths need --http-files.
 A closed connection means that the job must stop. The status decides:
   2xx        completes the job, with the body as its result
   429, 503   return the job to the queue, as a closed port does
-  other 4xx  make the job a dead letter
+  401, 404   do so too, like all that concern the URL or the login, not the job
+  other 4xx  make the job a dead letter; use 400 or 422
   other      record a failed attempt"
     };
 }
@@ -136,8 +138,8 @@ pub(super) struct WorkerOptions {
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Pass this variable to the command, with the worker's value or this one; can be repeated
-    #[arg(long, value_name = "NAME[=VALUE]")]
-    env: Vec<OsString>,
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = crate::parse::env())]
+    env: Vec<(OsString, OsString)>,
     /// Pass this variable to the command, but keep it out of the cache key and mask it in logs; can be repeated
     #[arg(long, value_name = "NAME")]
     secret: Vec<OsString>,
@@ -179,14 +181,6 @@ enum StdoutArg {
 
 impl Work {
     pub(crate) fn run(self, output: Output) -> Outcome {
-        if self.http.is_some()
-            && self.options.user.is_some()
-            && !self.options.endpoint.options().has_files
-        {
-            return Err(Failure::usage(
-                "--user has no effect on an endpoint without files; add --http-files, or leave it out",
-            ));
-        }
         let task = match self.http {
             Some(url) => JobExecutor::Http(url),
             None => JobExecutor::Command(self.command),
@@ -210,6 +204,16 @@ impl Work {
 }
 
 impl WorkerOptions {
+    pub(super) fn stage_options(&self) -> StageOptions {
+        StageOptions {
+            env: !self.env.is_empty(),
+            secret: !self.secret.is_empty(),
+            stdout: self.stdout.is_some(),
+            engine: self.engine.is_some(),
+            endpoint: self.endpoint.options(),
+        }
+    }
+
     /// Prepares the process, and calls `agent` with the configuration for this queue and task.
     pub(super) fn run(
         self,
@@ -278,11 +282,7 @@ impl WorkerOptions {
         if let Some(name) = self.name {
             config.worker = name;
         }
-        config.env = self
-            .env
-            .iter()
-            .filter_map(|env| crate::parse::variable(env))
-            .collect();
+        config.env = self.env;
         config.user = self.user;
         if let Some(dir) = self.work_dir {
             config.work_dir = dir;
@@ -303,9 +303,10 @@ async fn start_adapters(
             "the adapters for metrics and health need a port; set QUORATE_OPS_LISTEN (--ops-listen)",
         ));
     }
-    if adapters.has_logs && matches!(config.task, JobExecutor::Http(_)) {
-        tracing::warn!("logs = true has no effect; start the application with `quorate run`");
-    } else if adapters.has_logs {
+    if matches!(config.task, JobExecutor::Http(_)) {
+        adapters.refuse_logs()?;
+    }
+    if adapters.has_logs {
         config.output = Some(Arc::new(logs.clone()));
         config.display = DisplayMode::Lines;
     }

@@ -1,7 +1,8 @@
 //! What `--help` shows for each command: the groups of commands, the headings of flags, and the settings that concern it.
 //!
 //! The texts are the doc comments and attributes in `cmd`. A command without a page here uses that of its parent. A flag that no
-//! section names is listed under "Options", or under the `help_heading` of its definition.
+//! section names is listed under "Options", or under the `help_heading` of its definition. `crate::options` refuses the settings that
+//! do not concern a command.
 
 #[cfg(test)]
 mod tests;
@@ -102,7 +103,14 @@ fn job_pages() -> Vec<Page> {
         client_with_files("submit")
             .section(
                 "Input",
-                &["glob", "lines", "json-lines", "template", "label"],
+                &[
+                    "glob",
+                    "exclude",
+                    "lines",
+                    "json-lines",
+                    "template",
+                    "label",
+                ],
             )
             .section(
                 "When the jobs run",
@@ -127,9 +135,12 @@ fn job_pages() -> Vec<Page> {
             ),
         client("jobs"),
         client("jobs list").section("Which jobs", FILTER),
+        client_with_files("jobs get"),
+        client_with_files("jobs watch"),
         client_with_files("jobs log"),
         client_with_files("jobs outputs"),
         client("batch"),
+        client_with_files("batch results"),
         client("workers"),
         client("why"),
     ]
@@ -227,7 +238,7 @@ fn pipeline_pages() -> Vec<Page> {
         client_with_files("pipeline apply"),
         client_with_files("pipeline clean"),
         client_with_files("pipeline results"),
-        client_with_files("pipeline shell"),
+        client_with_files("pipeline shell").omit(&["output"]),
         client_with_files("pipeline retry"),
         service("watch-dir").topics(&[Topic::Files]),
         client("blobs"),
@@ -310,7 +321,9 @@ fn operation_pages() -> Vec<Page> {
                 &["snapshot", "verify", "restore", "unsafe-recover"],
             )
             .group("Upgrades and certificates", &["upgrade", "certs"]),
-        operator("kubernetes"),
+        operator("kubernetes").omit(&["output"]),
+        // It finds the other pods by their StatefulSet.
+        operator("kubernetes restore").omit(&["servers", "context"]),
         operator("doctor").settings(&["config", "data-dir", "blobs"]),
         Page::new("healthcheck")
             .healthcheck()

@@ -7,6 +7,9 @@ use clap::{Arg, Command, CommandFactory as _};
 use quorate_core::runtime::help::{self, Page, setting_of};
 use quorate_core::runtime::settings::DEFINITIONS;
 use std::ffi::OsString;
+use std::sync::LazyLock;
+
+static DESCRIBED: LazyLock<Command> = LazyLock::new(Cli::described);
 
 /// A command with more flags of its own needs sections.
 const FLAGS_WITHOUT_HEADING_MAX: usize = 8;
@@ -36,7 +39,7 @@ fn page_of(path: &str) -> Page {
 /// Returns what the program prints instead of running this command line.
 fn response(line: &str) -> clap::Error {
     let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-    help::parse(Cli::command, pages, &arguments).unwrap_err()
+    help::parse(|| DESCRIBED.clone(), pages, &arguments).unwrap_err()
 }
 
 fn has_flag(line: &str, flag: &str) -> bool {
@@ -153,7 +156,7 @@ fn long_lists_of_flags_have_headings() {
 fn pages_name_only_commands_and_flags_that_exist() {
     let commands = commands();
     for page in pages() {
-        if page.command == "kubernetes" && !cfg!(feature = "kubernetes") {
+        if page.command.starts_with("kubernetes") && !cfg!(feature = "kubernetes") {
             continue;
         }
         let found = commands.iter().find(|(path, command)| {
@@ -174,27 +177,21 @@ fn pages_name_only_commands_and_flags_that_exist() {
 }
 
 #[test]
-fn a_page_leaves_out_the_settings_of_others_and_names_the_complete_list() {
+fn a_page_leaves_out_rare_settings_and_the_complete_list_only_refused_ones() {
     let cases = [
-        ("quorate healthcheck", "--ops-listen", "--backup-keep"),
-        ("quorate dev", "--data-dir", "--peer-tls-ca"),
-        ("quorate queue list", "--servers", "--blobs"),
-        ("quorate queue move", "--blobs", "--store"),
-        ("quorate serve", "--fanouts-file", "--app-pid"),
+        ("dev", "--data-dir", "--peer-tls-ca", "--upstream"),
+        ("queue list", "--servers", "--servers-ca", "--blobs"),
+        ("queue move", "--blobs", "--config", "--store"),
+        ("serve", "--fanouts-file", "--servers-ca", "--app-pid"),
     ];
-    for (command, shown, left_out) in cases {
-        let line = format!("{command} --help");
+    for (command, shown, rare, refused) in cases {
+        let line = format!("quorate {command} --help");
+        let complete = format!("{line}-all");
         assert!(has_flag(&line, shown), "{line}");
-        assert!(!has_flag(&line, left_out), "{line}");
-        assert!(
-            response(&line)
-                .to_string()
-                .contains(&format!("`{command} --help-all`"))
-        );
-        assert!(
-            has_flag(&format!("{command} --help-all"), left_out),
-            "{command}"
-        );
+        assert!(!has_flag(&line, rare), "{line}");
+        assert!(response(&line).to_string().contains(&complete), "{line}");
+        assert!(has_flag(&complete, rare), "{complete}");
+        assert!(!has_flag(&complete, refused), "{complete}");
     }
     assert!(!has_flag(
         "quorate serve work-queue --help",

@@ -42,10 +42,9 @@ impl Clean {
         }
         let usage = match &to.host {
             Some(host) => Some(host.clean_up().await?),
-            None => collect(&to).await.unwrap_or_else(|failure| {
-                output.warn(format!("cannot delete the unused files: {failure}"));
-                None
-            }),
+            None => collect(&to).await.map_err(|failure| {
+                failure.within("the cache is cleaned, but the unused files are not deleted")
+            })?,
         };
         let store = to
             .queue

@@ -10,6 +10,7 @@ pub(crate) mod image_env;
 pub(crate) mod options;
 pub(crate) mod results;
 pub(crate) mod shell;
+pub(crate) mod stage_options;
 pub(crate) mod start;
 pub(crate) mod watch;
 pub(crate) mod workers;

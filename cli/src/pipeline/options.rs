@@ -1,5 +1,6 @@
 //! The groups of flags that describe a run, and how they reach its builder.
 
+use super::stage_options::StageOptions;
 use crate::endpoint::EndpointFlags;
 use crate::errors::{Failure, Outcome};
 use crate::parse;
@@ -78,13 +79,13 @@ pub(crate) struct CopyOptions {
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
     /// Put each result into the directory of its input, which is the default
-    #[arg(long = "keep-paths", requires = "to")]
+    #[arg(long = "keep-paths")]
     _keep_paths: bool,
     /// Remove all old results, such as those of deleted inputs and of other parameters
-    #[arg(long, requires = "to")]
+    #[arg(long)]
     prune: bool,
     /// Like --prune, even if so many inputs are gone that a disk seems to be missing
-    #[arg(long, requires = "to")]
+    #[arg(long)]
     force_prune: bool,
 }
 
@@ -103,34 +104,43 @@ impl CopyOptions {
 }
 
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("endpoint").multiple(true).requires("local").args(["http_files", "http_token_file", "http_no_backoff"]))]
 pub(crate) struct LocalOptions {
     /// With --local: the jobs of each stage to execute concurrently; by default the number of cores, or as many as its resources allow
-    #[arg(long, value_name = "N", requires = "local", value_parser = clap::value_parser!(u16).range(1..=i64::from(SLOTS_MAX)))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(SLOTS_MAX)))]
     slots: Option<u16>,
     /// With --local: a resource of this host, such as gpu=2; can be repeated
-    #[arg(long, value_name = "NAME=VALUE", requires = "local", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = NonEmptyStringValueParser::new())]
     provides: Vec<String>,
     /// With --local: pass this variable to the commands, with its present value or this one; can be repeated
-    #[arg(long, value_name = "NAME[=VALUE]", requires = "local")]
-    env: Vec<OsString>,
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = parse::env())]
+    env: Vec<(OsString, OsString)>,
     /// With --local: pass this variable to the commands, but keep it out of the cache key and mask it in logs; can be repeated
-    #[arg(long, value_name = "NAME", requires = "local")]
+    #[arg(long, value_name = "NAME")]
     secret: Vec<OsString>,
     /// With --local: the container engine for images; by default the first of docker and podman that works
-    #[arg(long, value_name = "PROGRAM", requires = "local")]
+    #[arg(long, value_name = "PROGRAM")]
     engine: Option<OsString>,
     #[command(flatten)]
     endpoint: EndpointFlags,
 }
 
 impl LocalOptions {
+    pub(super) fn stage_options(&self) -> StageOptions {
+        StageOptions {
+            env: !self.env.is_empty(),
+            secret: !self.secret.is_empty(),
+            stdout: false,
+            engine: self.engine.is_some(),
+            endpoint: self.endpoint.options(),
+        }
+    }
+
     pub(super) fn add_to(&self, mut run: RunBuilder) -> Outcome<RunBuilder> {
         run = run.provides(self.provides.join(" ").parse()?);
         if let Some(slots) = self.slots {
             run = run.slots(slots.into());
         }
-        for (name, value) in self.env.iter().filter_map(|text| parse::variable(text)) {
+        for (name, value) in &self.env {
             run = run.env(name, value);
         }
         let secrets = Secrets::from_environment(&self.secret).map_err(Failure::config)?;

@@ -8,7 +8,9 @@ use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::{local, parse};
-use clap::{ArgGroup, Args};
+use clap::Args;
+use quorate_core::text::count;
+use quorate_runner::definition::Definition;
 use quorate_runner::{Ending, LocalHost, PipelineRef, Prune, RunBuilder, StartedRun};
 use quorate_work_queue::workers::CancellationToken;
 use std::sync::Arc;
@@ -16,9 +18,6 @@ use std::sync::Arc;
 /// The arguments of `quorate pipeline run`.
 #[derive(Debug, Args)]
 #[command(
-    group(ArgGroup::new("waiting").args(["watch", "to", "local"]).multiple(true)),
-    mut_arg("exit_when_held", |arg| arg.requires("waiting")),
-    mut_arg("keep_going", |arg| arg.requires("waiting")),
     mut_arg("to", |arg| arg.help("Watch the run, and write its results to this directory")),
     mut_arg("from", |arg| arg.help("Run this stage and the later ones again, even if their results are stored")),
 )]
@@ -26,7 +25,7 @@ pub(crate) struct Start {
     /// The file of the pipeline, which is stored in the cluster, or the name of a stored pipeline
     #[arg(value_name = "FILE|NAME")]
     pipeline: String,
-    /// The items: files, patterns for files, or JSON payloads
+    /// The items: files, directories, patterns for them, or JSON payloads; a directory is one item
     #[arg(value_name = "INPUT", group = "source", required_unless_present_any = ["lines", "json_lines"])]
     inputs: Vec<String>,
     /// Leave out the files and directories with this name or path, which can have wildcards; can be repeated
@@ -51,7 +50,7 @@ pub(crate) struct Start {
     dry_run: bool,
     #[command(flatten)]
     resume: Resume,
-    /// Show the stages until the run is final; exits 0 only if it was completed
+    /// Show the stages until the run ends or cannot progress; exits 0 only if it was completed
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
@@ -72,6 +71,11 @@ impl Start {
             let cluster = target.connect().await?;
             (cluster.runner().run(pipeline.clone()), Some(cluster))
         };
+        if target.local
+            && let Some(spec) = Definition::of(&self.pipeline)?.spec
+        {
+            self.workers.stage_options().check(&spec)?;
+        }
         let builder = self.add_to(builder)?;
         if self.dry_run {
             return self.forecast(builder, &pipeline, output).await;
@@ -126,6 +130,7 @@ impl Start {
     async fn forecast(&self, run: RunBuilder, pipeline: &PipelineRef, output: Output) -> Outcome {
         let dry = run.dry_run(&output.events()).await?;
         release::compare(pipeline, &dry.spec, output).await?;
+        let blocked = dry.removals.blocked.len() as u64;
         output.print(&Report {
             pipeline: dry.pipeline,
             items: dry.items,
@@ -135,7 +140,14 @@ impl Start {
                 .copy
                 .destination()
                 .is_some_and(|to| to.prune != Prune::No),
-        })
+        })?;
+        if blocked > 0 {
+            let results = count(blocked, "result");
+            return Err(Failure::refused(format!(
+                "the run would fail to write {results}"
+            )));
+        }
+        Ok(())
     }
 
     /// Shows a run until its results are delivered, or until it is replaced.
@@ -151,14 +163,8 @@ impl Start {
             mode = Mode::Local;
             stop = workers::prepare(to.settings.clone())?;
         }
-        let when_stuck = || async {
-            Some(match started.deliver_so_far().await? {
-                Ok(dir) => format!("the results so far are in {}\n", dir.display()),
-                Err(error) => format!("cannot write the results so far: {error}\n"),
-            })
-        };
         let run = (&started.run, &started.first);
-        let watching = Box::pin(self.watching.follow(to, run, mode, output, when_stuck));
+        let watching = Box::pin(self.watching.follow(to, run, mode, output));
         let ended = started.follow(watching, &stop).await;
         if let Some(host) = &to.host
             && !stop.is_cancelled()

@@ -253,6 +253,7 @@ fn run_fields(run: &RunView) -> Table {
         .field("items", run.items)
         .field_each("param", params)
         .field_each("mixed stage", mixed)
+        .field_each("declined", quorate_runner::failures::declines(run))
         .field_each("uncached stage", unpinned)
         .field("created", instant(run.created))
         .field_if("took", took)

@@ -55,9 +55,11 @@ fn manual_pages_and_completions_have_the_flags_that_the_help_leaves_out() {
     let dir = tempfile::tempdir().unwrap();
     output_of(&["quorate", "man", dir.path().to_str().unwrap()]);
     let manual = std::fs::read_to_string(dir.path().join("quorate-healthcheck.1")).unwrap();
-    assert!(manual.contains(r"\-\-backup\-keep"), "{manual}");
+    assert!(!manual.contains(r"\-\-backup\-keep"), "{manual}");
+    let manual = std::fs::read_to_string(dir.path().join("quorate-why.1")).unwrap();
+    assert!(manual.contains(r"\-\-servers\-ca"), "{manual}");
 
     let script = output_of(&["quorate", "completions", "fish"]);
     let mut lines = script.lines();
-    assert!(lines.any(|line| line.contains("healthcheck") && line.contains("-l backup-keep")));
+    assert!(lines.any(|line| line.contains("why") && line.contains("-l servers-ca")));
 }

@@ -11,6 +11,7 @@ These settings apply to all containers and commands. Sources override each other
 is ignored. An unknown variable or key prevents the start with exit code 78, and the error suggests the most similar name.
 The service links of Kubernetes (`*_SERVICE_HOST`, `*_SERVICE_PORT*`, `*_PORT`, `*_PORT_*`) are ignored.
 [Files and text as input](input.md#encodings-and-line-ends) describes the encodings and line ends of files and variables.
+`quorate` refuses the flag of a setting that its command does not read, but never a variable or a key.
 `quorate config show --origin` prints the current values and their origins.";
 
 fn reference() -> String {

@@ -38,7 +38,7 @@ pub(super) struct Revoke {
     #[arg(long, value_name = "TOKEN")]
     token: Option<u64>,
     /// The session of the leader
-    #[arg(long, value_name = "SESSION", requires = "token")]
+    #[arg(long, value_name = "SESSION", conflicts_with = "reason")]
     session: Option<SessionId>,
 }
 

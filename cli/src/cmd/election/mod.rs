@@ -45,8 +45,9 @@ impl Election {
             Command::List(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Watch(args) => {
                 let has_store = connect::has_store(&self.client);
-                if has_store {
-                    // The errors of a store are retried, so only the log shows them.
+                let mut flags = self.client.values.keys();
+                // The errors of a store are retried, so only the log shows them.
+                if has_store || flags.any(|name| ["log", "log_format"].contains(name)) {
                     let settings = Settings::load(Pattern::LeaderElection, &self.client.values)?;
                     telemetry::init(&settings, Destination::Stderr, "quorate-election-watch")?;
                 }

@@ -41,7 +41,7 @@ pub(super) struct Secrets {
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
     /// Write only the token, because another program issues the certificates
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["nodes", "hosts", "days"])]
     only_token: bool,
 }
 

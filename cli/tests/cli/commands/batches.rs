@@ -66,7 +66,7 @@ fn a_batch_of_files_is_joined_once_and_the_same_command_again_attaches_to_it() {
         78,
         &["jobs", "outputs", &batch, "--to", &to, "--blobs", &typo],
     );
-    dev.ends(0, &["submit", "other", "no file", "--blobs", &typo]);
+    dev.ends(2, &["submit", "other", "no file", "--blobs", &typo]);
     assert!(!dev.path("blobs-typo").exists());
     let copied = dev.json(&["jobs", "outputs", &batch, "--to", &to, "--blobs", &store]);
     assert_eq!(copied["files"][3]["job_id"], json!(joined));
@@ -120,4 +120,14 @@ fn cancelling_a_batch_frees_its_key() {
     let cancel = format!("POST /v1/batches/{}/cancel", first.as_str().unwrap());
     assert_eq!(crate::support::send(dev.address, &cancel, "", b"{}").0, 200);
     assert_ne!(submit(), first);
+}
+
+#[test]
+fn a_key_with_other_payloads_is_refused() {
+    let dev = Dev::start();
+    let submit = |payload| ["submit", "q", "same", payload, "--batch", "--key", "k"];
+    dev.ends(0, &submit("first"));
+    dev.ends(0, &submit("first"));
+    let error = text(&dev.ends(1, &submit("second")).stderr);
+    assert!(error.contains("another payload"), "{error}");
 }

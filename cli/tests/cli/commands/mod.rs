@@ -3,10 +3,12 @@
 mod batches;
 mod cluster;
 mod documents;
+mod endings;
 mod errors;
 mod jobs;
 mod notices;
 mod on_call;
+mod options;
 mod queues;
 mod scripts;
 mod selection;

@@ -1,7 +1,7 @@
 //! Tests that the commands for failed jobs explain a loss, an empty selection, and jobs that have moved.
 
 use super::on_call::{fail, jobs, run, suggested};
-use crate::support::{Dev, text};
+use crate::support::Dev;
 use std::time::Duration;
 
 /// Starts a server on which one job of each queue has moved to `letters`.
@@ -123,8 +123,7 @@ fn letters_without_an_origin_get_the_command_that_moves_them() {
     // With the second deletion, `letters` ceases to be a dead-letter queue.
     for (moved, origin) in [(1, "mail"), (2, "refunds")] {
         run(&dev, 0, &format!("queue delete {origin} --yes"));
-        let mut retry = dev.command(&["queue", "retry", "letters", "--to-origin", "--dry-run"]);
-        let notice = text(&retry.output().unwrap().stderr);
+        let notice = run(&dev, 1, "queue retry letters --to-origin --dry-run").1;
         assert_eq!(
             notice.matches("no longer exists, so").count(),
             1,

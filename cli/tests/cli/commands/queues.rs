@@ -135,7 +135,7 @@ fn settings_and_pipelines_keep_the_pause_of_a_queue_and_a_quarantine() {
 fn a_watched_drain_reports_its_end_and_the_jobs_that_remain() {
     let dev = Dev::start();
     dev.ends(0, &["submit", "q", "x"]);
-    let log_of_drain_ended_by = |ending: &[&str]| {
+    let log_of_drain_ended_by = |ending: &[&str], code: i32| {
         let log = std::fs::File::create(dev.path("log")).unwrap();
         let mut drain = dev.command(&["queue", "drain", "q", "--watch"]);
         let drain = drain.stdout(Stdio::null()).stderr(log).spawn().unwrap();
@@ -143,14 +143,14 @@ fn a_watched_drain_reports_its_end_and_the_jobs_that_remain() {
             dev.get("/v1/queues/q")["draining"] == true
         });
         dev.ends(0, ending);
-        assert_eq!(wait(drain), 0);
+        assert_eq!(wait(drain), code);
         std::fs::read_to_string(dev.path("log")).unwrap()
     };
-    let resumed = log_of_drain_ended_by(&["queue", "resume", "q"]);
+    let resumed = log_of_drain_ended_by(&["queue", "resume", "q"], 1);
     let expected = "The drain has ended. Queue q has 1 unfinished job,";
     assert!(resumed.contains(expected), "{resumed}");
 
-    let emptied = log_of_drain_ended_by(&["queue", "purge", "q", "--yes"]);
+    let emptied = log_of_drain_ended_by(&["queue", "purge", "q", "--yes"], 0);
     let expected = "The drain has ended. Queue q has 0 unfinished jobs,";
     assert!(emptied.contains(expected), "{emptied}");
 

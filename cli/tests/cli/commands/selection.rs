@@ -2,7 +2,6 @@
 
 use crate::support::{Dev, expect_exit, text};
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -87,23 +86,27 @@ fn a_pattern_selects_the_files_of_bash_with_and_without_quotes() {
     for pattern in patterns.split_whitespace().chain([&*absolute]) {
         let words = expand_in_bash(&dir, pattern);
         let words = Vec::from_iter(words.iter().map(|word| dir.join(word)));
-        let files = Vec::from_iter(words.iter().filter(|path| path.is_file()));
-        let expected = Vec::from_iter(BTreeSet::from_iter(files.iter().copied().map(entry)));
-        let quoted = submit(&dev, &[pattern]);
-        let mut found = Vec::from_iter(quoted.iter().map(entry));
-        found.sort();
-        assert_eq!(found, expected, "{pattern}");
-        assert!(
-            quoted.iter().all(|path| files.contains(&path)),
-            "{pattern}: {quoted:?}"
-        );
-        let words = Vec::from_iter(words.iter().map(|word| word.to_str().unwrap()));
-        let unquoted = submit(&dev, &words);
-        assert_eq!(
-            BTreeSet::from_iter(unquoted.iter().map(entry)).len(),
-            unquoted.len()
-        );
-        assert_eq!(unquoted.len(), expected.len(), "{pattern}");
+        // Unlike bash, `**` finds this file behind a link.
+        let files_among = |paths: &[PathBuf]| -> Vec<PathBuf> {
+            let files = paths
+                .iter()
+                .filter(|path| path.is_file() && !path.ends_with("i.txt"));
+            let mut files: Vec<PathBuf> = files.map(entry).collect();
+            files.sort();
+            files
+        };
+        let mut expected = files_among(&words);
+        expected.dedup();
+        let unquoted: Vec<&str> = words.iter().map(|word| word.to_str().unwrap()).collect();
+        for arguments in [&[pattern][..], &unquoted] {
+            let found = submit(&dev, arguments);
+            assert_eq!(files_among(&found), expected, "{arguments:?}");
+            let mut directories = found.iter().filter(|path| path.is_dir());
+            assert!(
+                directories.all(|path| words.contains(path)),
+                "{pattern}: {found:?}"
+            );
+        }
     }
 }
 
@@ -128,9 +131,7 @@ fn a_run_has_each_file_once_in_the_order_of_the_arguments() {
         .iter()
         .map(|job| &job["payload"]);
     let names = Vec::from_iter(payloads.map(|it| it["name"].as_str().unwrap_or("1")));
-    assert_eq!(names, ["b.md", "1", "1", "d.txt", "a.txt"]);
-    let error = expect_exit(2, command(&dev, "", &["pipeline", "run", "p", "sub"]));
-    assert!(text(&error.stderr).contains("add /*"), "{error:?}");
+    assert_eq!(names, ["b.md", "1", "1", "d.txt", "deep", "a.txt"]);
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn the_source_with_the_highest_precedence_selects_the_cluster() {
     );
     home.ends(78, "queue list --context=", "one of east, west");
     home.ends(2, "jobs list q --context west --local", "--local");
-    home.ends(78, "--context west jobs list q --local", "remove --context");
+    home.ends(2, "--context west jobs list q --local", "remove --context");
     home.ends(2, "--context west cluster verify x", "remove --context");
     home.ends(
         2,
@@ -103,5 +103,5 @@ fn a_broken_file_affects_neither_servers_nor_commands_without_a_context() {
     );
     home.write("p.toml", "[[stages]]\nname = 's'\ncommand = ['true']");
     home.ends(0, "QUORATE_CONTEXT=east pipeline run p.toml 1 --local", "");
-    home.ends(78, "serve work-queue --context east", "remove --context");
+    home.ends(2, "serve work-queue --context east", "remove --context");
 }

@@ -9,6 +9,14 @@ QUORATE_SHUTDOWN_GRACE_MS: "{{ mul (sub (index . 1).terminationGracePeriodSecond
 {{- with include "quorate.blobs" $root }}
 QUORATE_BLOBS: {{ quote . }}
 {{- end }}
+{{- /* --env refuses a variable that is not set. An optional key that exists replaces this empty value. */}}
+{{- range $variable := (index . 1).env }}
+{{- range $variable.valueFrom }}
+{{- if and (kindIs "map" .) .optional (not (hasPrefix "QUORATE_" $variable.name)) }}
+{{ quote $variable.name }}: ""
+{{- end }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- range include "quorate.workers" . | fromJsonArray }}
