@@ -13,6 +13,23 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
+/// The variables of a locale. Terminals and users of ssh put other things into further names that begin with `LC_`.
+const LOCALE_VARIABLES: [&str; 14] = [
+    "LANG",
+    "LC_ADDRESS",
+    "LC_ALL",
+    "LC_COLLATE",
+    "LC_CTYPE",
+    "LC_IDENTIFICATION",
+    "LC_MEASUREMENT",
+    "LC_MESSAGES",
+    "LC_MONETARY",
+    "LC_NAME",
+    "LC_NUMERIC",
+    "LC_PAPER",
+    "LC_TELEPHONE",
+    "LC_TIME",
+];
 const ZONE: &str = "TZ";
 const UTC: &str = "UTC";
 /// The values of `TZ` for which programs print UTC.
@@ -57,22 +74,28 @@ impl Locale {
     /// Returns what the commands of a run get from a worker. For a run without an environment, that is the worker's own locale.
     pub(super) async fn of_run(environment: Option<&RunEnvironment>, config: &Config) -> Self {
         let Some(mut variables) = adopted(environment, config) else {
-            return Self::of_host().clone();
+            return Self::of_host().under(&config.env);
         };
-        let mut needed: BTreeSet<String> = variables
-            .iter()
-            .filter(|(name, _)| *name != ZONE)
-            .map(|(_, locale)| normalized(locale))
-            .collect();
-        needed.retain(|locale| !BUILT_IN.contains(&locale.as_str()));
-        if !needed.is_empty() && !needed.is_subset(installed_locales().await) {
-            tracing::warn!(
-                ?needed,
-                "this host lacks a locale of the run, so its commands get LC_ALL={SUBSTITUTE}"
-            );
-            variables.insert("LC_ALL".to_owned(), SUBSTITUTE.to_owned());
+        for (name, locale) in variables.iter_mut().filter(|(name, _)| *name != ZONE) {
+            let needed = normalized(locale);
+            if !BUILT_IN.contains(&needed.as_str()) && !installed_locales().await.contains(&needed)
+            {
+                tracing::warn!(
+                    "this host lacks the locale {locale} of the run, so its commands get {name}={SUBSTITUTE}"
+                );
+                SUBSTITUTE.clone_into(locale);
+            }
         }
-        Self::new(variables)
+        Self::new(variables).under(&config.env)
+    }
+
+    /// Returns what is left of it next to the variables of `--env`. If they have `LANG`, no inherited category overrides that.
+    pub(super) fn under(&self, env: &[(OsString, OsString)]) -> Self {
+        let mut locale = self.clone();
+        if env.iter().any(|(name, _)| name == "LANG") {
+            locale.variables.retain(|name, _| name == ZONE);
+        }
+        locale
     }
 
     /// Returns the time zone of a run if this host lacks its file. Programs would use UTC without a word.
@@ -106,7 +129,7 @@ fn os_pair((name, value): (String, String)) -> (OsString, OsString) {
 }
 
 fn is_passed(name: &str) -> bool {
-    name == "LANG" || name == ZONE || name.starts_with("LC_")
+    name == ZONE || LOCALE_VARIABLES.contains(&name)
 }
 
 /// Returns the variables that a worker takes from a run. Its `--env` has precedence, and the worker of a local run is the process
@@ -147,8 +170,9 @@ fn portable_zone(value: &str) -> String {
     let value = value.strip_prefix(':').unwrap_or(value);
     let zone = if value.starts_with('/') {
         let file = Path::new(value);
-        let zone = name_of_zone(file).or_else(|| rule_of_zone(file));
-        zone.unwrap_or_default()
+        // A container that mounts the zone of its host has that content under the name of UTC.
+        let name = name_of_zone(file).filter(|name| !NAMES_OF_UTC.contains(&name.as_str()));
+        name.or_else(|| rule_of_zone(file)).unwrap_or_default()
     } else {
         value.to_owned()
     };
@@ -207,6 +231,17 @@ mod tests {
             assert_eq!(portable_zone(value), zone, "{value}");
             assert_eq!(needs_file(zone), is_file, "{value}");
         }
+    }
+
+    #[test]
+    fn only_the_categories_of_a_locale_are_inherited_and_not_next_to_an_own_lang() {
+        assert!(is_passed("LC_COLLATE") && !is_passed("LC_TERMINAL_VERSION"));
+        let locale = Locale::new([("LC_ALL".to_owned(), "C".to_owned())].into());
+        assert_eq!(locale.under(&[]).for_command().len(), 1);
+        assert_eq!(
+            locale.under(&[("LANG".into(), "de".into())]).for_command(),
+            []
+        );
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl Setup {
             return self.env.clone();
         }
         // A later value replaces an earlier one, so `--env` has precedence.
-        [locale.for_command(), self.env.clone()].concat()
+        [locale.under(&self.env).for_command(), self.env.clone()].concat()
     }
 
     pub(super) fn isolation(&self) -> Isolation {

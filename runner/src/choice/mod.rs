@@ -4,6 +4,7 @@
 //! facts for that decision, and executes the steps.
 
 mod decide;
+pub(crate) mod environment;
 pub(crate) mod key;
 pub(crate) mod known;
 mod lost;
@@ -21,8 +22,8 @@ pub(crate) use resume::retry;
 use crate::agent::Outlook;
 use crate::error::{Error, Result};
 use crate::event::Events;
-use crate::run::environment::changed_scripts;
 use decide::{Choice, Inspection, Step};
+use environment::changed_scripts;
 use known::KnownRun;
 use quorate_core::fixed_words::has_other_items;
 use quorate_work_queue::errors::Code;

@@ -1,11 +1,10 @@
 //! Moves an unfinished run to corrected commands, and says which of its jobs it keeps.
 
-use super::Chooser;
 use super::key::{env_of_old_key, is_work_key, resumed_key};
+use super::{Chooser, environment};
 use crate::definition::{Definition, without_edition};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
-use crate::run::environment;
 use crate::runner::{Runner, command_hint};
 use quorate_core::error::Hint;
 use quorate_core::text::count;

@@ -3,7 +3,6 @@
 //! [`RunRequest::validate`] finds the mistakes that need no queue, and changes nothing. [`ValidatedRun::start`] hashes the inputs,
 //! makes a `plan`, and chooses the run. [`StartedRun::follow`] adds the inputs, runs the local workers, and delivers the results.
 
-pub(crate) mod environment;
 mod feed;
 mod old_order;
 mod old_run;
@@ -20,7 +19,7 @@ pub(crate) use workers::{LocalWorkers, WorkerOptions};
 
 use crate::agent::{KnownRecipes, StageForecast};
 use crate::choice::key::{Env, env_hash, work_key};
-use crate::choice::{Chooser, Key, ResumeOptions, RunCriteria};
+use crate::choice::{Chooser, Key, ResumeOptions, RunCriteria, environment};
 use crate::definition::Definition;
 use crate::error::Result;
 use crate::event::Events;

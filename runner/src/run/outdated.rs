@@ -2,10 +2,10 @@
 //! jobs. Where that is impossible, the request fails.
 
 use super::stale::Stamps;
-use super::{Ending, StartedRun, environment};
+use super::{Ending, StartedRun};
 use crate::agent::disagreement;
-use crate::choice::is_cheap_to_repeat;
 use crate::choice::known::KnownRun;
+use crate::choice::{environment, is_cheap_to_repeat};
 use crate::error::{Error, Result};
 use quorate_core::error::Hint;
 use quorate_work_queue::pipelines::RunView;

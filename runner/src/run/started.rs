@@ -141,11 +141,20 @@ impl<'a> StartedRun<'a> {
         let ((), held) = tokio::select! {
             ended = futures::future::try_join(feeding, watching) => ended?,
             error = until_lost(&self.runner.queue, self.store.clone(), &self.run) => return Ok(self.replace(error).await?),
+            error = Box::pin(self.until_unserved()) => return Err(error.into()),
             never = Box::pin(self.spill_continuously()) => match never {},
         };
         match held {
             Some(error) => Ok(Box::pin(self.end_early(error)).await?),
             None => Ok(Box::pin(self.complete()).await?),
+        }
+    }
+
+    /// Waits until a local run has only jobs left for which this host lacks the resources.
+    async fn until_unserved(&self) -> Error {
+        match &self.validated.request.workers {
+            Some(workers) => workers.until_unserved(&self.run).await,
+            None => std::future::pending().await,
         }
     }
 

@@ -5,15 +5,20 @@ use crate::choice::key::Env;
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::local::{self, LocalHost};
-use quorate_work_queue::pipelines::{PipelineSpec, RunView, Stage};
+use quorate_work_queue::machine::Resource;
+use quorate_work_queue::pipelines::{PipelineSpec, Run, RunView, Stage};
 use quorate_work_queue::queues::Name;
 use quorate_work_queue::workers::{CancellationToken, Resources};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-#[derive(Clone, Debug, Default)]
+/// The time between two looks at a run with a stage that this host cannot serve.
+const UNSERVED_CHECK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Default)]
 pub(crate) struct WorkerOptions {
     /// The jobs of each stage that execute concurrently. By default the number of cores, or as many as its resources allow.
     pub(crate) slots: Option<usize>,
@@ -25,6 +30,19 @@ pub(crate) struct WorkerOptions {
     /// The program of the container engine.
     pub(crate) engine: Option<OsString>,
     pub(crate) endpoint: EndpointOptions,
+}
+
+/// Shows only the names of the variables, whose values can contain passwords.
+impl std::fmt::Debug for WorkerOptions {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let names: Vec<&OsString> = self.env.iter().map(|(name, _)| name).collect();
+        formatter
+            .debug_struct("WorkerOptions")
+            .field("slots", &self.slots)
+            .field("env", &names)
+            .field("secrets", &self.secrets)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The workers for all stages of a pipeline.
@@ -106,6 +124,48 @@ impl LocalWorkers {
     pub(super) async fn image_digests(&self, pulls: bool) -> Result<BTreeMap<String, String>> {
         let digests = self.images.digests(&self.spec, pulls).await;
         digests.map_err(Error::of_setup)
+    }
+
+    /// Waits until the only unfinished jobs of a run require more than `--provides` grants. A stage without jobs does no harm.
+    pub(super) async fn until_unserved(&self, run: &Run) -> Error {
+        if !self
+            .spec
+            .stages
+            .iter()
+            .any(|stage| self.lacks_resources(stage))
+        {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(UNSERVED_CHECK_EVERY).await;
+            let Ok(view) = run.view().await else { continue };
+            let stages = self.spec.stages.iter().zip(&view.stages);
+            let (unserved, served): (Vec<&Stage>, Vec<&Stage>) = stages
+                .filter(|(_, state)| state.counts.unfinished() > 0)
+                .map(|(stage, _)| stage)
+                .partition(|stage| self.lacks_resources(stage));
+            if let Some(stage) = unserved.first().filter(|_| served.is_empty()) {
+                return Error::refused(format!(
+                    "stage {} requires {}, but this host provides {}; raise --provides, or omit it",
+                    stage.name, stage.job.requires, self.config.provides
+                ));
+            }
+        }
+    }
+
+    /// A resource that `--provides` does not name counts as present.
+    fn lacks_resources(&self, stage: &Stage) -> bool {
+        stage.job.requires.iter().any(|(name, required)| {
+            let given = self.config.provides.iter().find(|(own, _)| *own == name);
+            match (required, given.map(|(_, resource)| resource)) {
+                (Resource::Quantity(0), _) | (_, None) => false,
+                (Resource::Quantity(amount), Some(Resource::Quantity(total))) => amount > total,
+                (Resource::Labels(labels), Some(Resource::Labels(all))) => {
+                    !labels.iter().all(|label| all.contains(label))
+                }
+                _ => true,
+            }
+        })
     }
 
     /// Runs jobs until `until` ends, and returns its output. Returns `None` if `stop` is cancelled first.

@@ -112,6 +112,15 @@ fn a_watch_on_a_cluster_ends_once_only_dead_jobs_are_left() {
 }
 
 #[test]
+fn a_local_run_ends_if_this_host_lacks_the_resources_of_its_jobs() {
+    let job = json!({"requires": {"gpu": 2}});
+    let project = Project::new(&[with(stage("s", "map", &[], "true"), "job", job)]);
+    let (_, said) = project.ends(1, "pipeline run p.yaml 1 --local --provides gpu=1");
+    assert!(said.contains("stage s requires gpu=2"), "{said}");
+    project.ends(0, "pipeline run p.yaml 1 --local --provides gpu=2");
+}
+
+#[test]
 fn a_dry_run_that_lists_a_failure_exits_with_1() {
     let project = Project::new(&[stage("s", "map", &[], r#"echo new > "$out/r""#)]);
     project.write("a", "a");

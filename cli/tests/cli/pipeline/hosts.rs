@@ -169,8 +169,15 @@ fn the_run_decides_the_locale_and_the_time_zone() {
     hosts.run_with(0, &own);
     assert_eq!(bench.read("ran"), "");
 
-    hosts.run_with(0, &[("LANG", "xx_XX.UTF-8"), ("TZ", "UTC")]);
-    assert_eq!(bench.read("out/a"), "xx_XX.UTF-8 C.UTF-8 UTC");
+    hosts.run_with(
+        0,
+        &[
+            ("LANG", "xx_XX.UTF-8"),
+            ("TZ", "UTC"),
+            ("LC_TERMINAL_VERSION", "3.5"),
+        ],
+    );
+    assert_eq!(bench.read("out/a"), "C.UTF-8  UTC");
 }
 
 #[test]
