@@ -21,6 +21,8 @@ pub(super) enum Kind {
     Step,
     /// The commands of a substitution with a here-document. Bash 5.2 prints and parses them again, and loses a `;` in doing so.
     Verbatim,
+    /// `TEST && COMMAND` within a pipe or a substitution, as in `$([ -n "$x" ] && echo -v)`. A false test is no failure there.
+    Optional { test_end: usize },
 }
 
 /// How a script treats a failure, from the strictest to the most lenient.
@@ -84,8 +86,11 @@ impl Outline {
         self.guard_functions();
         // A document can be in a function, and can call one.
         self.guard_documents();
-        let needed = self.parts.iter();
-        let needed = needed.filter(|part| part.kind != Kind::Step || self.lacks_errexit(part));
+        let needed = self.parts.iter().filter(|part| match part.kind {
+            Kind::Step => self.lacks_errexit(part),
+            Kind::Optional { .. } => self.only_checks_see(&part.range),
+            _ => true,
+        });
         let with_guard = |part: &Part| Part {
             guard: self.guard_at(part.range.start).max(part.guard),
             ..part.clone()
@@ -126,6 +131,25 @@ impl Outline {
             *guard != Guard::None && range.start >= around.range.start && range.contains(&position)
         };
         self.guard_at(position).max(step.guard).is_condition() && !self.guards.iter().any(is_own)
+    }
+
+    /// Whether the exit code of a list can reach a check, but neither a condition nor the caller of a function.
+    fn only_checks_see(&self, list: &Range<usize>) -> bool {
+        let has_list = |range: &Range<usize>| range.start <= list.start && list.end <= range.end;
+        let is_discarded = |part: &&Part| {
+            matches!(
+                part.kind,
+                Kind::Writer | Kind::Probe | Kind::Argument | Kind::Process
+            )
+        };
+        let mut discarded = self.parts.iter().filter(is_discarded);
+        let Some(around) = discarded.find(|part| has_list(&part.range)) else {
+            return false;
+        };
+        let guarded = self.guards.iter().map(|(range, _)| range);
+        let bodies = self.functions.iter().map(|(_, body)| body);
+        let mut seeing = guarded.chain(bodies);
+        !seeing.any(|range| range.start >= around.range.start && has_list(range))
     }
 
     fn guard_of(&self, place: &Use) -> Guard {

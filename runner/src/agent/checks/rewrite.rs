@@ -61,6 +61,9 @@ impl Check {
             || (text.contains("PIPESTATUS") && !text.contains(" | "));
         let effect = match (part.kind, part.guard) {
             (Kind::Verbatim, _) => Effect::Ignored,
+            // The script may ask for the answer of the test.
+            (Kind::Optional { .. }, _) if script[part.range.end..].contains("$?") => return None,
+            (Kind::Optional { .. }, _) => Effect::Ignored,
             _ if is_about_shell => return None,
             (Kind::Step, _) if is_file(text) => return None,
             // It runs in the shell of the script.
@@ -95,6 +98,7 @@ impl Check {
         let reader = if is_file(text) { "cat " } else { "" };
         match self.part.kind {
             Kind::Verbatim => ("eval ".to_owned(), ""),
+            Kind::Optional { .. } => ("if ".to_owned(), "; else [ $? = 1 ]; fi"),
             Kind::Step => ("{ ".to_owned(), " || exit; }"),
             Kind::Writer | Kind::Reader => (format!("{{ {call} && :; ( "), " ); }"),
             _ if self.part.guard == Guard::Unchecked => (format!("{call} && :; ( {reader}"), " )"),
@@ -122,6 +126,9 @@ pub(super) fn with_checks(script: &str, checks: &[Check]) -> String {
         let (before, after) = check.brackets(number, &script[range.clone()]);
         insertions.push((range.start, Side::Before(Reverse(number)), before));
         insertions.push((range.end, Side::After(number), after.to_owned()));
+        if let Kind::Optional { test_end } = check.part.kind {
+            insertions.push((test_end, Side::After(number), "; then :".to_owned()));
+        }
     }
     insertions.sort();
 

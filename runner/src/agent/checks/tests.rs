@@ -194,6 +194,26 @@ fn a_script_can_handle_a_failure() {
 }
 
 #[test]
+fn a_false_test_before_a_command_is_no_failure() {
+    let table = r#"
+        echo a $([ a = b ] && echo -v) `test a = a && echo -w`  ==  a -w => 0
+        echo "$([ a = a ] && [ a = b ] &&¶ echo a)" on  ==  on => 0
+        for x in a b; do [ $x = a ] && echo $x; done | cat  ==  a => 0
+        echo $(echo a | while read -r x; do grep -q $x /dev/null && echo $x; done) on  ==  on => 0
+        if [ "$([ a = b ] && echo a)" = "" ]; then echo yes; fi  ==  yes => 0
+        echo $([ a = a ] && cat <<E¶a¶E¶)  ==  a => 0
+        echo $([ a = b ] && echo a || echo b) $([ a = b ] && echo a; echo $?)  ==  b 1 => 0
+        echo $(if [ a = b ] && true; then echo a; else echo b; fi)  ==  b => 0
+        echo $(f() { [ a = b ] && true; }; f || echo b)  ==  b => 0
+        if x=$([ a = b ] && echo a); then echo yes; else echo no; fi  ==  no => 0
+        echo "$([ a = a ] && exit 3)" on  ==  => 3 `[ a = a ] && exit 3`
+        echo "$(grep -q a missing && echo a)" on  ==  => 1 `grep -q a missing && echo a`
+        echo "$(false && echo a)" on  ==  => 1 `false && echo a`
+    "#;
+    check_everywhere(table, false);
+}
+
+#[test]
 fn a_writer_that_sigpipe_ends_is_no_failure() {
     let table = r#"
         yes | head -n 1; echo on  ==  y on => 0

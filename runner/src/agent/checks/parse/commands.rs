@@ -5,6 +5,8 @@ use super::{DELIMITERS, Document, Guard, Kind, Options, Parsed, Parser};
 
 /// The reserved words that end a list.
 const LIST_ENDS: [&str; 8] = ["}", "do", "done", "elif", "else", "esac", "fi", "then"];
+/// The beginnings of the commands that only answer a question.
+const TESTS: [&str; 4] = ["[ ", "[[ ", "test ", "grep -q"];
 /// The operators of redirections. Each precedes those with which it begins.
 const REDIRECTIONS: [&str; 12] = [
     "<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">", "&>>", "&>",
@@ -33,12 +35,25 @@ impl Parser {
 
     fn and_or(&mut self) -> Parsed {
         let start = self.position();
+        // The end of the tests with which the list begins, as long as it has no `||`.
+        let mut test_end = None;
+        let mut has_only_tests = true;
         loop {
+            has_only_tests &= self.is_at_test();
             self.pipeline()?;
             let end = self.position();
             let is_alternative = self.skip("||");
             if !is_alternative && !self.skip("&&") {
+                if let Some(test_end) = test_end.filter(|_| !has_only_tests) {
+                    self.add_part(Kind::Optional { test_end }, start..self.last_end);
+                }
                 return Ok(());
+            }
+            if is_alternative {
+                has_only_tests = false;
+                test_end = None;
+            } else if has_only_tests {
+                test_end = Some(self.last_end);
             }
             self.blank_lines()?;
             let guard = if !is_alternative {
@@ -50,6 +65,11 @@ impl Parser {
             };
             self.outline.guards.push((start..end, guard));
         }
+    }
+
+    /// Whether a command follows that only answers a question, with the exit code 1 for no.
+    fn is_at_test(&self) -> bool {
+        TESTS.iter().any(|test| self.is_at(test))
     }
 
     fn pipeline(&mut self) -> Parsed {
