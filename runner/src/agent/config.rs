@@ -6,13 +6,14 @@ use quorate_work_queue::files::{BlobError, Blobs};
 use quorate_work_queue::internal::StandIns;
 use quorate_work_queue::service::ClusterInfo;
 use std::ffi::OsString;
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How the agent runs a job.
-#[derive(Clone, Debug)]
+/// How the agent runs a job. `Debug` shows neither the arguments nor the URL, which can contain a password.
+#[derive(Clone)]
 pub enum JobExecutor {
     /// Runs this argument vector. With `sh -eu -c SCRIPT`, a failure within a pipe or a substitution also fails the job.
     Command(Vec<OsString>),
@@ -20,6 +21,15 @@ pub enum JobExecutor {
     /// result. 429, 503 and statuses that say nothing about the job, such as 401 and 404, return it to the queue. Other 4xx make
     /// it dead, and everything else is a failed attempt.
     Http(String),
+}
+
+impl fmt::Debug for JobExecutor {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Command(_) => formatter.write_str("Command(..)"),
+            Self::Http(_) => formatter.write_str("Http(..)"),
+        }
+    }
 }
 
 /// How the agent calls endpoints.
@@ -43,8 +53,8 @@ pub enum StdoutUse {
     Log,
 }
 
-/// Configuration of an agent.
-#[derive(Clone, Debug)]
+/// Configuration of an agent. `Debug` shows only the names of its variables.
+#[derive(Clone)]
 pub struct Config {
     /// Name of the queue.
     pub queue: String,
@@ -95,6 +105,22 @@ pub struct Config {
     pub status: watch::Sender<ClusterInfo>,
     /// Whether the file of the worker's stage says `cache = true`. Only then does a job without any result count as cached.
     pub asks_for_cache: bool,
+}
+
+impl fmt::Debug for Config {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<&OsString> = self.env.iter().map(|(name, _)| name).collect();
+        formatter
+            .debug_struct("Config")
+            .field("queue", &self.queue)
+            .field("worker", &self.worker)
+            .field("task", &self.task)
+            .field("slots", &self.slots)
+            .field("work_dir", &self.work_dir)
+            .field("env", &names)
+            .field("secrets", &self.secrets)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Config {
@@ -175,6 +201,15 @@ impl ShutdownTimes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn debug_output_has_no_password() {
+        let mut config = Config::new("q", JobExecutor::Http("http://app:hunter2@host".into()));
+        config.env.push(("PGPASSWORD".into(), "hunter2".into()));
+        let text = format!("{config:?}");
+        assert!(text.contains("PGPASSWORD"), "{text}");
+        assert!(!text.contains("hunter2"), "{text}");
+    }
 
     #[test]
     fn running_jobs_can_finish_within_at_least_half_of_the_time_of_a_shutdown() {

@@ -29,12 +29,22 @@ pub struct Images {
 }
 
 /// The image in which a worker runs.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct OwnImage {
     /// Its name, with a digest if that is known.
     pub reference: String,
     /// Its variables.
     pub env: Vec<(OsString, OsString)>,
+}
+
+/// Leaves out the variables, which can contain passwords.
+impl std::fmt::Debug for OwnImage {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("OwnImage")
+            .field("reference", &self.reference)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Returns the digest by which a reference pins its image.

@@ -14,7 +14,9 @@ const SECRET_ENDS: [&str; 8] = [
     "ACCOUNTKEY",
 ];
 /// Such ends that must be a word of their own, unlike those of `BYPASS` and `MONKEY`.
-const SECRET_WORDS: [&str; 5] = ["KEY", "PASS", "PWD", "SIG", "SIGNATURE"];
+const SECRET_WORDS: [&str; 6] = ["KEY", "PASS", "PW", "PWD", "SIG", "SIGNATURE"];
+/// The schemes of the HTTP header `Authorization`, which a token follows.
+const SCHEMES: [&str; 2] = ["Basic", "Bearer"];
 /// The last words of the names whose value only says where a secret is.
 const REFERENCES: [&str; 7] = ["ARN", "DIR", "FILE", "ID", "NAME", "PATH", "URL"];
 /// A shorter value would match unrelated output.
@@ -58,7 +60,22 @@ pub(super) fn of_variable(name: &str, value: &str) -> Vec<String> {
             add(&mut texts, password, setting);
         }
     }
+    let words: Vec<&str> = value.split_whitespace().collect();
+    for pair in words.windows(2) {
+        if let Some(password) = secret_operand(pair[0], pair[1]) {
+            add(&mut texts, password, &pair.join(" "));
+        }
+    }
     texts
+}
+
+/// Returns the password in two words such as `--password hunter2` or `Bearer TOKEN`.
+fn secret_operand<'a>(word: &str, next: &'a str) -> Option<&'a str> {
+    let word = word.trim_start_matches(['\'', '"']);
+    let operand = next.split(['\'', '"']).find(|part| !part.is_empty())?;
+    let is_option = word.starts_with("--") && !word.contains('=') && !operand.starts_with('-');
+    let is_token = SCHEMES.contains(&word) && operand.len() >= TOKEN_BYTES_MIN;
+    (is_token || (is_option && is_secret(word, operand))).then_some(operand)
 }
 
 /// Adds a password as it is written and as it is meant, or else the text that surrounds it.
@@ -76,6 +93,8 @@ fn add(texts: &mut Vec<String>, password: &str, surrounded: &str) {
 }
 
 fn is_secret(name: &str, value: &str) -> bool {
+    // `PASSWORD2` and `API_KEY_2` are named like the first of their kind.
+    let name = name.trim_end_matches(|last: char| last.is_ascii_digit() || last == '_');
     let name = name.to_ascii_uppercase();
     let words: Vec<&str> = name.split(['_', '-', '.']).collect();
     let last = words.last().copied().unwrap_or_default();
@@ -148,7 +167,7 @@ mod tests {
 
     #[test]
     fn passwords_are_found_and_other_values_are_not() {
-        let table: [(&str, &str, &[&str]); 27] = [
+        let table: [(&str, &str, &[&str]); 33] = [
             ("DB", "postgres://app:hunter2@db/shop", &["hunter2"]),
             (
                 "DB",
@@ -186,6 +205,14 @@ mod tests {
             ("api_token", "hunter2", &["hunter2"]),
             ("API_KEY", "hunter2", &["hunter2"]),
             ("SECRET_KEY_BASE", "hunter2", &["hunter2"]),
+            ("API_KEY_2", "hunter2", &["hunter2"]),
+            ("SMTP_PW", "hunter2", &["hunter2"]),
+            ("OPTIONS", "--user app --password 'hunter2'", &["hunter2"]),
+            (
+                "HEADER",
+                "Authorization: Bearer 0123456789abcdef",
+                &["0123456789abcdef"],
+            ),
             // These would garble a log.
             (
                 "DB",
@@ -199,6 +226,8 @@ mod tests {
             ("API_TOKEN", "", &[]),
             ("SORT_KEY", "customer_id", &[]),
             ("PASSWORD_FILE", "/run/password", &[]),
+            ("OPTIONS", "--no-password --verbose --key customer_id", &[]),
+            ("TITLE", "Basic statistics", &[]),
             ("PWD", "/home/ada", &[]),
             ("MAX_TOKENS", "1000000", &[]),
             ("SITE", "https://host:8080/@ada ssh://git@host/a", &[]),
