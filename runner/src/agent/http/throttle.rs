@@ -132,7 +132,8 @@ impl Throttle {
         }
         let refusals = self.refusals.as_ref()?;
         let has_lasted = refusals.last_at >= refusals.first_at + LOCAL_REFUSED_MAX;
-        has_lasted.then_some(refusals.last_problem.as_str())
+        // The application may still work on other jobs.
+        (has_lasted && self.calls == 0).then_some(refusals.last_problem.as_str())
     }
 
     /// Notes that the connection of a job was reset. Returns whether this is the first time, because an application or a proxy can
@@ -244,6 +245,9 @@ mod tests {
         throttle.responded(Verdict::Refused, "first", start);
         assert_eq!(throttle.lasting_problem(later), None);
         throttle.responded(Verdict::RefusedAgain, "last", start + LOCAL_REFUSED_MAX);
+        throttle.calls = 1;
+        assert_eq!(throttle.lasting_problem(later), None);
+        throttle.calls = 0;
         assert_eq!(throttle.lasting_problem(later), Some("last"));
         throttle.responded(Verdict::Regular, "", later);
         assert_eq!(throttle.lasting_problem(later), None);
