@@ -7,6 +7,7 @@
 mod omitted;
 mod problems;
 mod results;
+mod scripts;
 mod selection;
 
 use crate::definition::Definition;
@@ -26,6 +27,7 @@ use quorate_work_queue::machine::limits;
 use quorate_work_queue::pipelines::{Item, NewRun, PipelineSpec, Run, RunState};
 use quorate_work_queue::{Error as QueueError, Queue};
 use results::PendingResults;
+use scripts::OutdatedRuns;
 use selection::Selection;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -68,6 +70,7 @@ struct Memory {
     cluster_id: Option<Arc<str>>,
     files: BTreeMap<String, Version>,
     results: Option<PendingResults>,
+    outdated: OutdatedRuns,
 }
 
 /// A version of a file.
@@ -139,6 +142,7 @@ impl Watcher {
         Ok(Memory {
             selection,
             cluster_id: None,
+            outdated: OutdatedRuns::default(),
             files: BTreeMap::new(),
             results: self.to.clone().map(|dir| PendingResults::new(dir, runner)),
         })
@@ -155,6 +159,8 @@ impl Watcher {
         if let Some(results) = &mut memory.results {
             results.write(&self.definition, &mut problems).await;
         }
+        let outdated = &mut memory.outdated;
+        Box::pin(outdated.update(&self.queue, &self.definition, &mut problems)).await?;
         started.map(|()| problems)
     }
 
@@ -253,7 +259,7 @@ impl Watcher {
         let spec = self.queue.pipeline(name, None).await?.spec;
         let mut new = NewRun::default();
         new.open = true;
-        new.environment = Some(crate::run::environment::of(&self.definition));
+        new.environment = Some(crate::choice::environment::of(&self.definition));
         new.key_window_ms = Some(self.window.as_millis().try_into().unwrap_or(u64::MAX));
         if spec.retention_ms == Some(limits::RUN_RETENTION_MS) {
             new.retention_ms = Some(RETENTION_MS);
