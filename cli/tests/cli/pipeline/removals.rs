@@ -48,6 +48,17 @@ fn only_the_same_variables_and_labels_remove_what_an_input_no_longer_has() {
 }
 
 #[test]
+fn a_join_of_more_inputs_keeps_the_other_files_of_an_earlier_one() {
+    let script = r#"echo > "$out/of-$(ls "$WORK_INPUT_DIR" | wc -l | tr -d ' ')""#;
+    let project = Project::new(&[stage("s", "join", &[], script)]);
+    for name in ["in/a", "in/b"] {
+        project.write(name, name);
+        project.ends(0, &format!("{RUN} in/*"));
+    }
+    assert!(project.path("out/of-1").exists() && project.path("out/of-2").exists());
+}
+
+#[test]
 fn a_payload_replaces_only_its_own_result() {
     let write = |suffix: &str| stage("s", "map", &[], &format!(r#"echo "$n{suffix}" > "$out/r""#));
     let project = Project::new(&[write("")]);

@@ -173,6 +173,8 @@ impl Directory<'_> {
         scope.params = params_hash(&run.spec, &run.params);
         scope.options = self.inputs.and_then(|inputs| inputs.options.clone());
         scope.run_ms = run.requested_ms;
+        let names: Vec<&[u8]> = scope.input_files().into_iter().map(str::as_bytes).collect();
+        scope.inputs = key("inputs", &names);
         let combined = names::combined_stages(&run.spec);
         let mut origins = Vec::new();
         for (result, files) in run.items.iter().zip(&run.files) {

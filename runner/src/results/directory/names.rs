@@ -52,6 +52,7 @@ impl Origin {
             params: scope.params.clone(),
             run_ms: scope.run_ms,
             options: scope.options.clone(),
+            inputs: matches!(self, Self::All).then(|| scope.inputs.clone()),
             payload: match self {
                 Self::Payload(payload) => Some(payload.clone()),
                 _ => None,

@@ -80,12 +80,15 @@ pub(super) struct Maker {
     pub(super) params: String,
     /// When the last run that had this file was started or asked for again, by the clock of its cluster.
     pub(super) run_ms: u64,
-    /// See [`InputFiles::options`](crate::results::InputFiles). Version 0.1.3 has neither this field nor the next one.
+    /// See [`InputFiles::options`](crate::results::InputFiles). Version 0.1.3 has neither this field nor the later ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) options: Option<String>,
     /// The input, if it is no file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) payload: Option<Payload>,
+    /// For a result of all inputs, a hash of their paths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) inputs: Option<String>,
 }
 
 /// Identifies an input that is no file.

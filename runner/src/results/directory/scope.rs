@@ -21,6 +21,7 @@ pub(super) struct Scope {
     /// See [`Maker`](super::record::Maker).
     pub(super) params: String,
     pub(super) options: Option<String>,
+    pub(super) inputs: String,
     pub(super) run_ms: u64,
     /// The runs that the record had when the command began, or `None` if the command replaces the results of any run. A run that
     /// has arrived since is newer if it has a later time. The times alone would protect a result of a wrong clock forever.
@@ -29,11 +30,12 @@ pub(super) struct Scope {
     pub(super) renewed: BTreeSet<Work>,
 }
 
-/// What one stage does for one input.
+/// What one stage does for one input, or for all inputs together.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Work {
     input: String,
     payload: Option<String>,
+    inputs: Option<String>,
     stage: Name,
 }
 
@@ -42,6 +44,7 @@ impl Work {
         Self {
             input: input.to_owned(),
             payload: maker.payload.as_ref().and_then(|payload| payload.hash.clone()),
+            inputs: maker.inputs.clone(),
             stage: maker.stage.clone(),
         }
     }

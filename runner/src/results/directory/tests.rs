@@ -51,6 +51,7 @@ impl Site {
             run_ms: 0,
             options: (mode != Mode::UnknownOptions).then(|| (mode == Mode::OtherOptions).to_string()),
             payload: None,
+            inputs: None,
         };
         let (mut wanted, mut sources) = (Vec::new(), BTreeSet::new());
         for word in results.split(' ') {
@@ -71,6 +72,9 @@ impl Site {
                 });
             }
         }
+        for file in wanted.iter_mut().filter(|file| file.input == NO_INPUT) {
+            file.maker.inputs = Some(format!("{sources:?}"));
+        }
         let (path, pipeline) = (&self.path("out"), &Name::new(pipeline).unwrap());
         let root = Some(Root {
             inputs: self.path(""),
@@ -88,7 +92,7 @@ impl Site {
             prunes: matches!(mode, Mode::Prune | Mode::SkippedAndPrune),
             params: maker.params.clone(),
             options: maker.options.clone(),
-            renewed: wanted.iter().map(|file| Work::of(file.input, &maker)).collect(),
+            renewed: wanted.iter().map(|file| Work::of(file.input, &file.maker)).collect(),
             ..Scope::default()
         };
         let directory = Directory {
@@ -168,7 +172,8 @@ async fn only_the_results_of_the_inputs_of_a_complete_run_are_removed() {
         ),
         ("a", Complete, "a:x=1 b:x/y=1", "both need x", ""),
         ("a", Complete, "a:.quorate-x=1 a:../x=1", "reserved", ""),
-        ("a :x=1", Complete, "a b :y=2", "", "y=2"),
+        ("a :x=1", Complete, "a :y=2", "", "y=2"),
+        ("a :x=1", Complete, "a b :y=2", "", "x=1 y=2"),
         ("gone :x=1 :y=1", Complete, "b :y=2", "", "x=1 y=2"),
         ("gone :x=1", Prune, "b :y=2", "", "y=2"),
     ] {
