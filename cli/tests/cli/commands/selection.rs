@@ -86,11 +86,13 @@ fn a_pattern_selects_the_files_of_bash_with_and_without_quotes() {
     for pattern in patterns.split_whitespace().chain([&*absolute]) {
         let words = expand_in_bash(&dir, pattern);
         let words = Vec::from_iter(words.iter().map(|word| dir.join(word)));
-        // Unlike bash, `**` finds this file behind a link.
+        // Unlike bash, `**` also finds the files behind a link to another directory.
+        let is_comparable =
+            |path: &PathBuf| !pattern.contains("**") || entry(path).starts_with(&dir);
         let files_among = |paths: &[PathBuf]| -> Vec<PathBuf> {
             let files = paths
                 .iter()
-                .filter(|path| path.is_file() && !path.ends_with("i.txt"));
+                .filter(|path| path.is_file() && is_comparable(path));
             let mut files: Vec<PathBuf> = files.map(entry).collect();
             files.sort();
             files
