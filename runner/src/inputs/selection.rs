@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// The limit on the paths that an error names, so that it fits on a screen.
 const NAMED_MAX: usize = 10;
+/// The files with which a directory still counts as empty.
+const PLACEHOLDERS: [&str; 4] = [".DS_Store", ".gitignore", ".gitkeep", ".keep"];
 
 /// The inputs that some arguments name.
 pub(super) struct Selection {
@@ -64,6 +66,9 @@ fn select_with(
     let own_dirs = own_dirs.iter().filter_map(|dir| dir.canonicalize().ok());
     let own_dirs: Vec<PathBuf> = own_dirs.collect();
     let has_files = matches.iter().any(|found| found.metadata.is_file());
+    let is_recursive = matches
+        .iter()
+        .any(|found| first_below(found, &taken).is_some());
     let mut inputs = vec![Vec::new(); arguments.len()];
     for found in matches {
         let mut input = File {
@@ -79,7 +84,10 @@ fn select_with(
             }
             let members = walk.members(&found.path, &own_dirs);
             // A shell passes the directories among the files of `in/**/*`, also those that have none.
-            if has_files && members.iter().all(|member| member.path.starts_with('.')) {
+            let is_left_out = |path: &str| {
+                PLACEHOLDERS.contains(&path) || (is_recursive && path.starts_with('.'))
+            };
+            if has_files && members.iter().all(|member| is_left_out(&member.path)) {
                 continue;
             }
             if members.is_empty() && !has_problem_below(&found.path, &walk.problems) {
@@ -143,15 +151,20 @@ fn has_problem_below(dir: &Path, problems: &BTreeMap<PathBuf, String>) -> bool {
     later.next().is_some_and(|(path, _)| path.starts_with(dir))
 }
 
+/// Returns the first of the `taken` paths below a match.
+fn first_below<'a>(dir: &Match, taken: &'a BTreeSet<PathBuf>) -> Option<&'a PathBuf> {
+    // The paths below a directory follow it.
+    let next = taken.range(dir.real.clone()..).nth(1);
+    next.filter(|path| path.starts_with(&dir.real))
+}
+
 /// Whether the entries of a directory are inputs themselves, as when a shell has expanded `in/**/*`. Fails if only some are.
 fn only_leads_to_others(
     dir: &Match,
     taken: &BTreeSet<PathBuf>,
     walk: &mut Walk<'_>,
 ) -> Result<bool, String> {
-    // The paths below a directory follow it.
-    let next = taken.range(dir.real.clone()..).nth(1);
-    let Some(inner) = next.filter(|path| path.starts_with(&dir.real)) else {
+    let Some(inner) = first_below(dir, taken) else {
         return Ok(false);
     };
     for entry in walk.entries(&dir.path) {
@@ -250,6 +263,29 @@ fn hint(pattern: &str, has_directories: bool) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_with_only_hidden_files_is_an_input_unless_a_shell_has_listed_its_tree() {
+        let temp = tempfile::tempdir().unwrap();
+        for file in ["a", "hidden/.env", "empty/.gitkeep", "sub/b"] {
+            let path = temp.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        for (names, expected) in [
+            ("a empty hidden", "a hidden"),
+            ("a empty hidden sub sub/b", "a sub/b"),
+        ] {
+            let path = |name: &str| temp.path().join(name);
+            let paths: Vec<PathBuf> = names.split(' ').map(path).collect();
+            let arguments: Vec<&str> = paths.iter().map(|path| path.to_str().unwrap()).collect();
+            let selection = select(&arguments, &[], &[], &Events::ignored()).unwrap();
+            let inputs = selection.inputs.into_iter().flatten();
+            let taken: Vec<PathBuf> = inputs.map(|input| input.path).collect();
+            let expected: Vec<PathBuf> = expected.split(' ').map(path).collect();
+            assert_eq!(taken, expected, "{names}");
+        }
+    }
 
     #[test]
     fn the_root_of_a_pattern_ends_before_its_first_wildcard() {
