@@ -181,7 +181,13 @@ def absolute_paths(case: Case) -> None:
     emit = f'test ! -e {shlex.quote(str(case.base / "log"))}; /opt/tools/show COLOR SIZE >> "$WORK_EMIT_FILE"'
     case.define(
         {"emits": True, "shell": emit},
-        {"name": "keep", "from": ["step"], "kind": "filter", "drop_exit_code": 1, "command": ["/opt/tools/show", "COLOR"]},
+        {
+            "name": "keep",
+            "from": ["step"],
+            "kind": "filter",
+            "drop_exit_code": 1,
+            "command": ["/opt/tools/show", "COLOR"],
+        },
         {"name": "join", "from": ["keep"], "kind": "join", "shell": TO_TEXT + 'cat "$WORK_ITEM_FILE"'},
     )
     equal(case.result(*case.local).replace('"', "").split(), ["red", "small"])

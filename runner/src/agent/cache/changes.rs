@@ -189,7 +189,7 @@ fn compare(old: &Members, new: &Members) -> Vec<String> {
     }
     if changes.len() > NAMED_MAX + 1 {
         let more = changes.split_off(NAMED_MAX).len();
-        changes.push(format!("{more} more have changed"));
+        changes.push(format!("there are {more} more changes"));
     }
     changes
 }

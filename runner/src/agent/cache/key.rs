@@ -164,11 +164,9 @@ impl Recipe {
         recipe.0[Part::Image as usize] = image.finish();
         for (part, bug) in Part::OPTIONAL {
             let mut fields: Option<Fields> = None;
-            for dependency in &dependencies.list {
-                if Part::of(dependency.kind) == part {
-                    let name = dependency.name.as_bytes();
-                    let fields = fields.get_or_insert_default();
-                    fields.pair(bug, name, dependency.content.as_bytes());
+            for (kind, digest) in &dependencies.digests {
+                if Part::of(*kind) == part {
+                    fields.get_or_insert_default().push(bug, digest);
                 }
             }
             recipe.0[part as usize] = fields.map(Fields::finish).unwrap_or_default();

@@ -113,7 +113,7 @@ impl<'a> StageLookup<'a> {
         let dependencies = Tracker::new(subject).get(Freshness::Searched).await;
         let dependencies = dependencies.unwrap_or_default();
         let gap = dependencies.gap.as_ref().map(|_| "no key can cover what it reads");
-        let locale = Locale::of_host();
+        let locale = &Locale::of_host().under(&config.env);
         let recipe = Recipe::new(forecast.pipeline, stage, &params, &config, locale);
         let recipe = recipe.with(&scripts, &dependencies, digest);
         let ingredients = Ingredients {

@@ -17,12 +17,14 @@ const SHARED_DIRS: [&str; 16] = [
     "/usr/local", "/usr/local/bin", "/usr/local/lib", "/usr/share", "/var", "/var/log",
 ];
 const TEMPORARY_DIRS: [&str; 3] = ["/dev/shm", "/tmp", "/var/tmp"];
+/// A pattern with a shorter beginning, such as `/v[0-9]/`, is a regular expression. As a path, it would cover all of `/var`.
+const PATTERN_START_BYTES_MIN: usize = 4;
 /// Nothing below these directories is data.
 const IGNORED_ROOTS: [&str; 5] = ["/dev", "/proc", "/run/secrets", "/sys", "/var/run/secrets"];
 /// The directories that programs change without an effect on results.
 const IGNORED_NAMES: [&str; 2] = [".git", "__pycache__"];
 /// Begins the names of the local state, and of the records and downloads in a directory of results.
-const OWN_PREFIX: &str = crate::local::DIR;
+const OWN_PREFIX: &str = ".quorate";
 
 /// What a path or a pattern stands for.
 #[derive(Debug, Default)]
@@ -35,6 +37,11 @@ pub(super) struct Listing {
 /// Whether a pattern can stand for data. The directories of the system and of all programs do not.
 pub(super) fn may_be_data(pattern: &Pattern, named: &NamedPaths) -> bool {
     let root = pattern.root();
+    if pattern.end.is_some() && root == Path::new("/") {
+        let mut others = SHARED_DIRS.iter().chain(&TEMPORARY_DIRS).chain(&IGNORED_ROOTS).chain(&SYSTEM_DIRS);
+        let covers_system = others.any(|dir| dir.starts_with(&pattern.start));
+        return pattern.start.len() >= PATTERN_START_BYTES_MIN && !covers_system;
+    }
     let is_one_of = |dirs: &[&str]| dirs.iter().any(|dir| root == Path::new(dir));
     let is_value_of = |name| named.search_path(name).iter().any(|dir| dir == root);
     let mut ignored = IGNORED_ROOTS.iter().chain(&SYSTEM_DIRS);
@@ -106,4 +113,26 @@ pub(super) fn list(pattern: &Pattern, named: &NamedPaths, pipeline: &Name) -> Op
         }
     }
     Some(listing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_regular_expression_is_no_data() {
+        use crate::agent::scripts::shell::ShellScript;
+        for (text, expected) in [
+            ("sed '/p[0-9]/d'", false),
+            ("grep -E '/v[0-9]+/'", false),
+            ("awk '/pro[a-z]/'", false),
+            ("cat /disk[0-9]/a", true),
+        ] {
+            let mut named = NamedPaths::new(&[]);
+            named.add_script(&ShellScript::parse(text), Path::new("/project"));
+            let mut patterns = named.read.iter().filter(|pattern| pattern.end.is_some());
+            let found = patterns.any(|pattern| may_be_data(pattern, &named));
+            assert_eq!(found, expected, "{text}");
+        }
+    }
 }

@@ -110,6 +110,8 @@ pub(crate) struct Dependencies {
     pub(crate) gap: Option<String>,
     /// The modules that the directory of a job needs.
     pub(in crate::agent) to_place: Vec<Script>,
+    /// One hash for all dependencies of each kind that the stage has, so that no job has to go through the list.
+    pub(in crate::agent) digests: BTreeMap<DependencyKind, String>,
     /// The paths whose changes call for a new search, with their stamps if they exist.
     witnesses: BTreeMap<PathBuf, Option<Stamp>>,
 }
@@ -268,6 +270,13 @@ impl Dependencies {
             let real = dependency.path.canonicalize().unwrap_or_default();
             declared.get(&real) != Some(&dependency.content.as_str())
         });
+        let mut parts: BTreeMap<DependencyKind, Vec<&[u8]>> = BTreeMap::new();
+        for dependency in &self.list {
+            let own = [dependency.name.as_bytes(), dependency.content.as_bytes()];
+            parts.entry(dependency.kind).or_default().extend(own);
+        }
+        let digests = parts.into_iter();
+        self.digests = digests.map(|(kind, parts)| (kind, key("", &parts))).collect();
     }
 
     /// Whether each later change of a file gives it another stamp. It waits if that takes only a moment.
@@ -284,6 +293,9 @@ impl Dependencies {
 
     /// Returns the dependencies that only one of two searches has found in this state.
     pub(crate) fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a Dependency> {
+        if std::ptr::eq(self, other) {
+            return Vec::new();
+        }
         let by_path = |found: &'a Self| -> BTreeMap<_, &'a Dependency> {
             let list = found.list.iter();
             list.map(|dependency| ((&dependency.path, &dependency.name), dependency)).collect()

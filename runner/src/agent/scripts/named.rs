@@ -122,6 +122,16 @@ impl NamedPaths {
         self.read.insert(Pattern::new(&path.to_string_lossy()));
     }
 
+    /// Adds a string of a program. Most that begin with a slash are no paths, so one that is read must exist.
+    pub(super) fn add_literal(&mut self, text: &str, is_written: bool) {
+        let pattern = Pattern::new(text);
+        if is_written {
+            self.written.insert(pattern);
+        } else if pattern.root().exists() {
+            self.read.insert(pattern);
+        }
+    }
+
     /// Adds the paths of a script. `project` is the directory of the pipeline.
     pub(super) fn add_script(&mut self, script: &ShellScript, project: &Path) {
         self.add_assignments(script);

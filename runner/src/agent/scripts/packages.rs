@@ -1,6 +1,7 @@
 //! Lists the packages that are installed for Python, conda and Node. It reads the records of their managers, and starts no program.
 
 use crate::hashes::stamp::sha256;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Maximum number of entries that are read from one directory. The largest environments have a few thousand.
@@ -146,6 +147,19 @@ fn node_packages(dir: &Path) -> Vec<Package> {
         }
     }
     packages
+}
+
+/// Returns the names at the top of a `site-packages` that belong to its packages, without their extensions.
+pub(super) fn owned_names(site: &Path) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for package in list(site) {
+        for record in ["RECORD", "top_level.txt"] {
+            let text = std::fs::read_to_string(package.path.join(record)).unwrap_or_default();
+            let own = text.lines().filter_map(|line| line.split(['/', '.', ',']).next());
+            names.extend(own.collect::<BTreeSet<_>>().into_iter().map(str::to_owned));
+        }
+    }
+    names
 }
 
 /// Returns the directories from which Python imports the editable packages of a `site-packages`.

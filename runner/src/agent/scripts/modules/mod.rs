@@ -3,6 +3,7 @@
 //! The search reads the text of the scripts, so it misses a name that a script computes. In doubt, a file counts.
 
 mod commands;
+mod literals;
 mod node;
 mod python;
 mod sourced;
@@ -87,6 +88,12 @@ pub(super) struct Search {
     links: Vec<(PathBuf, PathBuf)>,
     /// Where Python looks for modules, besides the directory of the main script.
     python_roots: BTreeSet<(PathBuf, Reach)>,
+    /// The imports that were found so far. A module that is visited later can add a directory in which they are.
+    python_imports: BTreeSet<(String, PathBuf)>,
+    /// The names that the packages of each `site-packages` own, once an import has needed them.
+    owned: BTreeMap<PathBuf, BTreeSet<String>>,
+    /// The modules there that belong to no package.
+    unowned: BTreeSet<PathBuf>,
     pending: VecDeque<Module>,
     seen: BTreeSet<Module>,
 }
@@ -103,6 +110,9 @@ impl Search {
             linked_dirs: BTreeSet::new(),
             links: Vec::new(),
             python_roots: BTreeSet::new(),
+            python_imports: BTreeSet::new(),
+            owned: BTreeMap::new(),
+            unowned: BTreeSet::new(),
             pending: VecDeque::new(),
             seen: BTreeSet::new(),
         };
@@ -179,7 +189,8 @@ impl Search {
             self.add_prefix(prefix);
         }
         let own = real.strip_prefix(&self.project).unwrap_or(&real);
-        if own.iter().any(|name| PACKAGE_DIRS.iter().any(|dir| name == *dir)) {
+        let is_installed = own.iter().any(|name| PACKAGE_DIRS.iter().any(|dir| name == *dir));
+        if is_installed && !self.unowned.iter().any(|top| module.path.starts_with(top)) {
             let outermost = real.ancestors().filter(|dir| dir.ends_with(NODE_MODULES)).last();
             self.package_dirs.extend(outermost.map(Path::to_owned));
             return;
@@ -200,6 +211,10 @@ impl Search {
         }
         let text = read(&real, BYTES_MAX);
         let dir = real.with_file_name("");
+        let is_own = module.reach != Reach::Host || real.starts_with(&self.project);
+        if language != Language::Shell && is_own && !is_installed && environment.is_none() {
+            literals::add_paths(&text, &mut self.named);
+        }
         match language {
             Language::Node => self.follow_node(&text, &dir, module.reach),
             Language::Shell => self.follow_shell_file(&text, [&dir, &main], module.reach),
@@ -226,17 +241,54 @@ impl Search {
     /// `dirs` are the directories of the module and of the main script.
     fn follow_python(&mut self, text: &str, [dir, main]: [&Path; 2], reach: Reach) {
         for root in python::added_roots(text, dir) {
-            self.python_roots.insert((cleaned(&root), reach));
+            let root = cleaned(&root);
+            if self.python_roots.insert((root.clone(), reach)) {
+                self.follow_earlier_imports(&root, reach);
+            }
         }
         let names = python::imported_names(text);
+        let absolute = names.iter().filter(|name| !name.starts_with('.'));
+        self.python_imports.extend(absolute.map(|name| (name.clone(), main.to_owned())));
         let mut roots = vec![(main.to_owned(), reach)];
         roots.extend(self.python_roots.iter().cloned());
         for name in &names {
             let is_relative = name.starts_with('.');
+            if !is_relative {
+                self.follow_unowned(name, main);
+            }
             for (root, of_root) in &roots[..if is_relative { 1 } else { roots.len() }] {
                 for path in python::resolve(name, dir, root) {
                     self.add(&path, *of_root, Some((main.to_owned(), Language::Python)));
                 }
+            }
+        }
+    }
+
+    /// Follows an import to a module that was put into a `site-packages` by hand, so that no version covers it.
+    fn follow_unowned(&mut self, name: &str, main: &Path) {
+        let top = name.split('.').next().unwrap_or(name);
+        for site in self.package_dirs.clone() {
+            let files = python::resolve(name, &site, &site);
+            if files.is_empty() || !PACKAGE_DIRS.iter().any(|dir| site.ends_with(dir)) {
+                continue;
+            }
+            let owned = self.owned.entry(site.clone());
+            if owned.or_insert_with(|| packages::owned_names(&site)).contains(top) {
+                continue;
+            }
+            let path = cleaned(&site.join(top));
+            self.unowned.extend([path.with_extension("py"), path]);
+            for file in files {
+                self.add(&file, Reach::Host, Some((main.to_owned(), Language::Python)));
+            }
+        }
+    }
+
+    /// Searches a new directory of `sys.path`, as `import paths, helper` does if `paths` adds the directory of `helper`.
+    fn follow_earlier_imports(&mut self, root: &Path, reach: Reach) {
+        for (name, main) in self.python_imports.clone() {
+            for path in python::resolve(&name, root, root) {
+                self.add(&path, reach, Some((main.clone(), Language::Python)));
             }
         }
     }

@@ -60,7 +60,8 @@ fn expects_module(code: &str) -> bool {
         .unwrap_or(code)
         .trim_end()
         .rsplit(|character: char| !character.is_alphanumeric() && !"._$".contains(character));
-    matches!(words.next(), Some("from" | "import" | "require"))
+    let name = words.next().map(|word| word.trim_start_matches("..."));
+    matches!(name, Some("from" | "import" | "require"))
 }
 
 /// Returns the content of a string and the text after it. A quote in a regular expression begins no string, so a line ends one too.

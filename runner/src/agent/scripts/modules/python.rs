@@ -20,7 +20,22 @@ const BUILT_IN: [&str; 10] = [
 /// Returns the dotted names that a module imports.
 pub(super) fn imported_names(text: &str) -> BTreeSet<String> {
     let code = code(text);
-    code.split(['\n', ';', ':']).flat_map(names_in).collect()
+    let statements = code.split(['\n', ';', ':']).flat_map(names_in);
+    statements.chain(names_in_calls(text)).collect()
+}
+
+/// Returns the absolute names that `import_module` and `__import__` receive as plain strings.
+fn names_in_calls(text: &str) -> impl Iterator<Item = String> {
+    let calls = ["import_module(", "__import__("].into_iter();
+    let arguments = calls.flat_map(move |call| text.split(call).skip(1));
+    arguments.filter_map(|argument| {
+        let string = argument.trim_start().strip_prefix(['\'', '"'])?;
+        let (name, _) = string.split_once(['\'', '"'])?;
+        let is_word = |part: &str| {
+            !part.is_empty() && part.chars().all(|next| next.is_alphanumeric() || next == '_')
+        };
+        name.split('.').all(is_word).then(|| name.to_owned())
+    })
 }
 
 /// Returns the directories that a module in `dir` may add to `sys.path`: its own, the one above, and the strings on such a line.

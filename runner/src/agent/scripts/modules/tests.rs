@@ -180,3 +180,55 @@ fn a_shell_script_reaches_its_neighbors_through_its_own_path() {
         );
     }
 }
+
+#[test]
+fn indirect_forms_of_imports_are_followed() {
+    let files = [
+        ("late.py", "import paths, a"),
+        ("paths.py", "sys.path.insert(0, join(HERE, 'lib'))"),
+        ("lib/a.py", ""),
+        ("call.py", "importlib.import_module('lib.a')"),
+        ("spread.js", "module.exports = {...require('./b')}"),
+        ("common.cjs", "require('./b')"),
+        ("b.js", ""),
+    ];
+    for (script, expected) in [
+        ("python3 late.py", "lib/a.py paths.py"),
+        ("python3 call.py", "lib/a.py"),
+        ("node spread.js", "b.js"),
+        ("node common.cjs", "b.js"),
+    ] {
+        assert_eq!(modules(&["sh", "-c", script], &files), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_module_that_no_package_owns_counts_in_an_environment() {
+    let files = [
+        ("venv/pyvenv.cfg", "home = /usr/bin"),
+        ("venv/bin/python", ""),
+        ("venv/lib/python3/site-packages/PyYAML-6.dist-info/RECORD", "yaml/__init__.py,,"),
+        ("venv/lib/python3/site-packages/yaml/__init__.py", ""),
+        ("venv/lib/python3/site-packages/mine.py", ""),
+        ("step", "#!@/venv/bin/python\nimport yaml, mine"),
+    ];
+    assert_eq!(modules(&["./step"], &files), "venv/lib/python3/site-packages/mine.py");
+}
+
+#[test]
+fn a_path_in_a_string_counts_unless_the_module_writes_it() {
+    for (text, is_read) in [
+        ("out.write(open('@/d/a').read())", true),
+        ("TABLES = Path(\"@/d\")", true),
+        ("open(f'@/d/{name}', 'rb')", true),
+        ("fs.readFileSync(`@/d/${name}`)", true),
+        ("open('@/d/a', 'a').write('x')", false),
+        ("LOG = '@/d/a'\nopen(LOG, mode='w')", false),
+        ("Path('@/d/a').write_text('x')", false),
+        ("os.makedirs('@/d'); join('@/d', name)", false),
+        ("# see '@/d/a'\nsplit('/'); join('/tmp', name)", false),
+    ] {
+        let found = modules(&["./step.py"], &[("step.py", text), ("d/a", "")]);
+        assert_eq!(found, if is_read { "/project/d/a" } else { "" }, "{text}");
+    }
+}
