@@ -3,4 +3,4 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 configMapGenerator:
   - name: nginx
-    files: [adapters.toml=adapters-without-logs.toml, nginx.conf]
+    files: [adapters.toml, nginx.conf]

@@ -83,17 +83,6 @@ impl Adapters {
         self.health.is_some() || !self.pages.is_empty() || self.statsd.is_some()
     }
 
-    /// Fails if the file asks for logs. A process that does not start the application calls this.
-    pub(crate) fn refuse_logs(&self) -> Outcome {
-        if self.has_logs {
-            return Err(Failure::config(
-                "logs = true needs the output of the application, which this command does not start; remove that line from the \
-                 adapters file, or start the application with `quorate run`",
-            ));
-        }
-        Ok(())
-    }
-
     /// Adds the routes of the adapters to a container.
     pub(crate) fn attach(self: &Arc<Self>, mut spec: ContainerSpec) -> ContainerSpec {
         spec.ops_routes = Router::new()

@@ -49,7 +49,9 @@ async fn serve(settings: &Settings) -> Outcome {
              [statsd]",
         ));
     }
-    adapters.refuse_logs()?;
+    if adapters.has_logs {
+        tracing::warn!("logs = true has no effect; start the application with `quorate run`");
+    }
     adapters.serve("adapt", settings, &shutdown)?;
     shutdown.wait().await;
     Ok(())

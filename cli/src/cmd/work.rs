@@ -303,10 +303,9 @@ async fn start_adapters(
             "the adapters for metrics and health need a port; set QUORATE_OPS_LISTEN (--ops-listen)",
         ));
     }
-    if matches!(config.task, JobExecutor::Http(_)) {
-        adapters.refuse_logs()?;
-    }
-    if adapters.has_logs {
+    if adapters.has_logs && matches!(config.task, JobExecutor::Http(_)) {
+        tracing::warn!("logs = true has no effect; start the application with `quorate run`");
+    } else if adapters.has_logs {
         config.output = Some(Arc::new(logs.clone()));
         config.display = DisplayMode::Lines;
     }

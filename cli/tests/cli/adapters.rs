@@ -340,18 +340,10 @@ fn a_stopped_reader_does_not_shorten_the_log_tail_of_a_job() {
 #[test]
 fn a_configuration_that_cannot_work_prevents_the_start() {
     let (run, work) = (["run", "--", "true"], ["work", "q", "--", "true"]);
-    let endpoint = ["work", "q", "--http", "http://127.0.0.1:1/"];
     for (config, args, code, expected) in [
         ("[helth]", &run[..], 78, "adapters.toml: TOML parse error"),
         ("health.file = 'f'", &work, 78, "QUORATE_OPS_LISTEN"),
         ("logs = true", &["adapt"], 78, "nothing to adapt"),
-        (
-            "logs = true\nhealth.file = 'f'",
-            &["adapt"],
-            78,
-            "logs = true needs",
-        ),
-        ("logs = true", &endpoint, 78, "logs = true needs"),
         ("", &["run", "--listen", "a:1", "--", "true"], 2, "pattern"),
     ] {
         let app = Adapted::new(config);

@@ -1,23 +1,31 @@
 //! Tests pipelines of shell commands, with real workers and a real server.
 
 mod choice;
+mod dependencies;
 mod directory;
 mod docs;
 mod emit;
+mod endings;
+mod endpoints;
 mod exclude;
 mod failures;
 mod files;
 mod hashing;
+mod hosts;
+mod inputs;
 mod keys;
 mod library;
 mod local;
 mod no_edition;
 mod old_results;
 mod origin;
+mod outputs;
+mod removals;
 mod resume;
 mod runs;
 mod scripts;
 mod secrets;
+mod shells;
 mod stages;
 mod supervisor;
 mod watch_dir;
