@@ -101,7 +101,10 @@ fn is_given(matches: &ArgMatches, id: &str) -> bool {
     matches.value_source(id) == Some(ValueSource::CommandLine)
 }
 
-fn values_of<'a>(argument: &Arg, matches: &'a ArgMatches) -> impl Iterator<Item = String> + use<'a> {
+fn values_of<'a>(
+    argument: &Arg,
+    matches: &'a ArgMatches,
+) -> impl Iterator<Item = String> + use<'a> {
     let values = matches.get_raw(argument.get_id().as_str());
     let values = values.into_iter().flatten();
     values.map(|value| value.to_string_lossy().into_owned())

@@ -178,7 +178,10 @@ impl Rule {
 
     /// Returns the refusal of a command line, if it breaks this rule.
     fn refusal(&self, words: &[String], terms: &BTreeSet<String>) -> Option<Failure> {
-        let option = self.options.iter().find(|option| terms.contains(**option))?;
+        let option = self
+            .options
+            .iter()
+            .find(|option| terms.contains(**option))?;
         let failure = match self.mode {
             Mode::With(any_of) if !any_of.iter().any(|term| terms.contains(*term)) => {
                 Failure::usage(format!("{option} needs {}", any_of.join(" or ")))
@@ -207,7 +210,11 @@ pub(super) fn check(words: &[String], terms: &BTreeSet<String>) -> Outcome {
 /// Returns the rules of a command as sentences in Markdown. `flags` are those that the command has.
 #[cfg(test)]
 pub(crate) fn sentences(words: &[String], flags: &[String]) -> Vec<String> {
-    let has = |term: &str| flags.iter().any(|flag| term.split(' ').next() == Some(flag));
+    let has = |term: &str| {
+        flags
+            .iter()
+            .any(|flag| term.split(' ').next() == Some(flag))
+    };
     let quoted = |term: &&str| format!("`{term}`");
     let mut sentences = Vec::new();
     for rule in all() {

@@ -187,7 +187,10 @@ impl Case<'_> {
         self.command.get_arguments().filter(|flag| {
             let name = name_of(flag);
             let lacks_value = flag.get_action().takes_values() && !self.samples.contains_key(&name);
-            assert!(!lacks_value || flag.is_hide_set(), "add a sample for {name}");
+            assert!(
+                !lacks_value || flag.is_hide_set(),
+                "add a sample for {name}"
+            );
             let is_help = ["--help", "--help-all", "--version"].contains(&name.as_str());
             !(flag.is_positional() || flag.is_required_set() || is_help || lacks_value)
         })
@@ -214,7 +217,9 @@ impl Case<'_> {
             .command
             .get_positionals()
             .partition(|argument| argument.is_last_set());
-        let used = first.iter().rposition(|argument| term_of(argument).is_some());
+        let used = first
+            .iter()
+            .rposition(|argument| term_of(argument).is_some());
         for argument in first.iter().take(used.map_or(0, |index| index + 1)) {
             let choice = self.choice.as_ref().filter(|_| is_choice(argument));
             words.push(choice.unwrap_or(&self.samples[&name_of(argument)]).clone());
@@ -359,7 +364,9 @@ fn each_option_of_each_command_takes_effect_or_is_refused() {
 
             let fields = case.fields_with(&starts, &name);
             let unread_field = format!(" _{}:", name[2..].replace('-', "_"));
-            let is_unread = fields.as_ref().is_some_and(|all| all.contains(&unread_field));
+            let is_unread = fields
+                .as_ref()
+                .is_some_and(|all| all.contains(&unread_field));
             assert!(!is_unread || EXPLICIT_DEFAULTS.contains(&name.as_str()));
             *is_usable.entry(format!("{command} {name}")).or_default() |= fields.is_some();
 
@@ -385,7 +392,9 @@ fn each_option_of_each_command_takes_effect_or_is_refused() {
 
 /// Returns each entry of [`IN_EACH_MODE`] as `queue get --watch`.
 fn stated_options() -> BTreeSet<String> {
-    let lines = IN_EACH_MODE.lines().filter_map(|line| line.split_once(": "));
+    let lines = IN_EACH_MODE
+        .lines()
+        .filter_map(|line| line.split_once(": "));
     let options = lines.flat_map(|(command, names)| {
         let names = names.split(' ');
         names.map(move |name| format!("{command} --{name}"))

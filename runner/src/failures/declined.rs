@@ -75,9 +75,14 @@ impl DeclineWatcher {
         if self.is_local {
             return Some(error.with_hint(Hint::new("repeat the command")));
         }
-        let correct = Hint::new("correct that host, and repeat the command; its worker needs no restart");
+        let correct =
+            Hint::new("correct that host, and repeat the command; its worker needs no restart");
         let resume = ["pipeline", "retry", &self.file, &id, "--resume"];
-        let resume = Hint::command("if its script is the newer one,", resume, "moves the run to yours");
+        let resume = Hint::command(
+            "if its script is the newer one,",
+            resume,
+            "moves the run to yours",
+        );
         Some(error.with_hint(correct).with_hint(resume))
     }
 }

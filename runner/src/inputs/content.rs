@@ -61,7 +61,9 @@ impl Content {
         let files = inputs
             .iter()
             .filter_map(|(input, root)| Some((input.file.as_ref()?.path.clone(), root)));
-        let others = other_roots.iter().map(|root| (here.resolve(root).join("*"), root));
+        let others = other_roots
+            .iter()
+            .map(|root| (here.resolve(root).join("*"), root));
         for (path, root) in files.chain(others) {
             is_relative &= here.spell(&path, root.is_relative()).is_relative();
             // The file itself counts too, because `..` after a wildcard can leave the root.
@@ -128,7 +130,10 @@ impl Content {
                     parts.extend([name.as_bytes(), value.as_bytes()]);
                 }
             }
-            let members = self.files.get(&index).and_then(|file| file.members.as_deref());
+            let members = self
+                .files
+                .get(&index)
+                .and_then(|file| file.members.as_deref());
             for (member, file) in members.unwrap_or_default().iter().zip(&item.inputs) {
                 parts.extend([member.path.as_bytes(), file.sha256.as_bytes()]);
             }

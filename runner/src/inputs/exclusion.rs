@@ -50,7 +50,10 @@ impl Exclusion {
         let candidate = Candidate {
             absolute: names(&resolved),
             from_here: names(&self.here.spell(&resolved, true)),
-            from_root: resolved.strip_prefix(&self.root).map(names).unwrap_or_default(),
+            from_root: resolved
+                .strip_prefix(&self.root)
+                .map(names)
+                .unwrap_or_default(),
             is_dir,
         };
         let mut is_excluded = false;
@@ -74,7 +77,10 @@ impl Exclusion {
     pub(super) fn warn_of_unused(&self, events: &Events) {
         for pattern in &self.patterns {
             if !pattern.is_name && !pattern.has_wildcard_match {
-                events.warn(format_args!("--exclude {:?} matches no input", pattern.text));
+                events.warn(format_args!(
+                    "--exclude {:?} matches no input",
+                    pattern.text
+                ));
             }
         }
     }
@@ -127,7 +133,9 @@ pub fn excluded_by<'a>(pattern: &str, files: &[(&'a Path, &Path)]) -> Result<Vec
     let mut exclusion = Exclusion::new(&[pattern.to_owned()], inside)?;
     loop {
         let paths = files.iter().map(|(path, _)| *path);
-        let found = paths.filter(|path| exclusion.matches(path, false)).collect();
+        let found = paths
+            .filter(|path| exclusion.matches(path, false))
+            .collect();
         if !exclusion.prefer_names() {
             return Ok(found);
         }
@@ -249,7 +257,9 @@ mod tests {
     fn a_pattern_matches_names_at_any_depth_and_paths_from_here_or_from_the_root() {
         let all = ["a1.jpg", "a[1].jpg", "raw/.b.tmp", "raw/c/d.jpg", "x/raw"];
         let paths = all.map(|path| Path::new("in").join(path));
-        let files = paths.each_ref().map(|path| (path.as_path(), Path::new("in")));
+        let files = paths
+            .each_ref()
+            .map(|path| (path.as_path(), Path::new("in")));
         let current = std::env::current_dir().unwrap();
         let absolute = format!("{}/in/*/*/*.jpg", current.display());
         let above = current.file_name().unwrap().to_str().unwrap();
@@ -274,7 +284,10 @@ mod tests {
             ("./raw", &[]),
         ] {
             let found = excluded_by(pattern, &files).unwrap();
-            let found: Vec<_> = found.iter().map(|path| &path.to_str().unwrap()[3..]).collect();
+            let found: Vec<_> = found
+                .iter()
+                .map(|path| &path.to_str().unwrap()[3..])
+                .collect();
             assert_eq!(found, expected, "{pattern}");
         }
         assert!(excluded_by("", &files).is_err());
@@ -288,7 +301,12 @@ mod tests {
             from_root: names(Path::new("a")),
             is_dir: false,
         };
-        for (pattern, is_match) in [("tmp", false), (".*", false), ("../tmp/*/a", true), ("/tmp", true)] {
+        for (pattern, is_match) in [
+            ("tmp", false),
+            (".*", false),
+            ("../tmp/*/a", true),
+            ("/tmp", true),
+        ] {
             let found = Excluded::parse(pattern).unwrap().matches(&file);
             assert_eq!(found, is_match, "{pattern}");
         }

@@ -55,7 +55,10 @@ pub(crate) fn item_of(
     (shown, root): (&Path, &Path),
 ) -> Result<Item> {
     let mut label = shown.to_string_lossy().into_owned();
-    let is_directory = input.file.as_ref().is_some_and(|file| file.members.is_some());
+    let is_directory = input
+        .file
+        .as_ref()
+        .is_some_and(|file| file.members.is_some());
     let time = input.file.as_ref().and_then(|file| time_label(file, spec));
     // Without an edition there is no cache, and the workers may open the path in the payload.
     if let Some(file) = input.file.as_mut().filter(|_| spec.is_edition_2()) {
@@ -102,7 +105,9 @@ fn time_label(file: &File, spec: &PipelineSpec) -> Option<String> {
     let Some(members) = file.members.as_ref().filter(|_| spec.keeps_times()) else {
         return Some(newest);
     };
-    let times = members.iter().map(|member| input_time::to_text(member.modified) + " ");
+    let times = members
+        .iter()
+        .map(|member| input_time::to_text(member.modified) + " ");
     let hash = key("times", &[times.collect::<String>().as_bytes()]);
     Some(format!("{newest} {hash}"))
 }

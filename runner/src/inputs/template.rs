@@ -241,7 +241,10 @@ impl Field {
                 })?),
             None => Err("the template contains a placeholder for files; use --glob".to_owned()),
         };
-        let is_directory = item.file.as_ref().is_some_and(|file| file.members.is_some());
+        let is_directory = item
+            .file
+            .as_ref()
+            .is_some_and(|file| file.members.is_some());
         let json = || serde_json::from_str::<&RawValue>(&item.text).ok();
         match self {
             Self::Index => raw(item.index),

@@ -91,7 +91,10 @@ impl KeyedJob {
     async fn present(&self, freshness: Freshness) -> (Snapshot, Arc<Dependencies>) {
         let scripts = self.stage.hashes.snapshot(None).await;
         let dependencies = self.stage.dependencies.get(freshness).await;
-        (scripts.unwrap_or_default(), dependencies.unwrap_or_default())
+        (
+            scripts.unwrap_or_default(),
+            dependencies.unwrap_or_default(),
+        )
     }
 
     async fn compare(&self, scripts: &Snapshot, dependencies: &Dependencies) -> Result<(), String> {
@@ -116,7 +119,12 @@ impl KeyedJob {
     /// that part with no other job, and its stage counts as mixed.
     ///
     /// Data that changes during every job is what the command writes. All those jobs report the data of the first one.
-    fn recipe_after(&self, scripts: &Snapshot, dependencies: &Dependencies, job: JobId) -> Arc<str> {
+    fn recipe_after(
+        &self,
+        scripts: &Snapshot,
+        dependencies: &Dependencies,
+        job: JobId,
+    ) -> Arc<str> {
         let stage = &self.stage;
         let recipe_with = |scripts, found| stage.recipe.with(scripts, found, &self.image.content);
         let mut recipe = recipe_with(&self.scripts, &self.dependencies);
@@ -209,9 +217,19 @@ pub(in crate::agent) fn item_variables(
         None => Path::new(&**path).file_stem(),
     });
     if let Some(input) = input {
-        let is_directory = lease.inputs.iter().any(|file| MemberName::parse(&file.uri).is_some());
-        let stem = if is_directory { origin_stem } else { input.file_stem() };
-        env.push(("WORK_INPUT_STEM".into(), stem.unwrap_or_default().to_owned()));
+        let is_directory = lease
+            .inputs
+            .iter()
+            .any(|file| MemberName::parse(&file.uri).is_some());
+        let stem = if is_directory {
+            origin_stem
+        } else {
+            input.file_stem()
+        };
+        env.push((
+            "WORK_INPUT_STEM".into(),
+            stem.unwrap_or_default().to_owned(),
+        ));
         env.push(("WORK_INPUT".into(), input.into()));
     }
     env.extend(origin_stem.map(|stem| ("WORK_ORIGIN_STEM".into(), stem.to_owned())));

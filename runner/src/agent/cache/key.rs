@@ -147,7 +147,12 @@ impl Recipe {
         Self(parts.map(Fields::finish))
     }
 
-    pub(in crate::agent) fn with(&self, snapshot: &Snapshot, dependencies: &Dependencies, digest: &str) -> Self {
+    pub(in crate::agent) fn with(
+        &self,
+        snapshot: &Snapshot,
+        dependencies: &Dependencies,
+        digest: &str,
+    ) -> Self {
         let (mut scripts, mut programs) = (Fields::default(), Fields::default());
         for (script, _, content) in snapshot {
             let (word, content) = (script.word.as_bytes(), content.as_bytes());
@@ -221,7 +226,11 @@ impl Recipe {
 }
 
 /// Returns the variables of a command that count. The inherited `PATH`, `HOME` and `TMPDIR` only describe the host.
-pub(super) fn keyed_variables(stage: &Stage, config: &Config, locale: &Locale) -> BTreeMap<OsString, OsString> {
+pub(super) fn keyed_variables(
+    stage: &Stage,
+    config: &Config,
+    locale: &Locale,
+) -> BTreeMap<OsString, OsString> {
     let mut all = BTreeMap::new();
     // An image has its own locale and time zone.
     if stage.image.is_none() {
@@ -319,7 +328,10 @@ impl ItemHash {
             fields.push(Bug::InputPaths, path);
             let is_payload = is_value_or_command_result(file);
             let is_renewed = is_payload && !is_value(file) && self.1.lacked_large_results;
-            fields.push(Bug::InputPaths, [u8::from(is_payload) + u8::from(is_renewed)]);
+            fields.push(
+                Bug::InputPaths,
+                [u8::from(is_payload) + u8::from(is_renewed)],
+            );
             fields.push(Bug::InputContents, file.sha256.as_bytes());
         }
     }
@@ -357,7 +369,10 @@ mod tests {
         item.labels.push((Item::INPUT.into(), "in/a".into()));
         item.labels.push((Item::INPUT_TIME.into(), time.into()));
         let stage = Name::new("a").unwrap();
-        let rules = ItemRules { times, lacked_large_results: true };
+        let rules = ItemRules {
+            times,
+            lacked_large_results: true,
+        };
         ItemHash::new(&stage, rules, &mut item, None)
             .await
             .unwrap()

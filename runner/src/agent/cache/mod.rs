@@ -70,8 +70,9 @@ impl StoredStage {
 
     fn explain(&self, reason: &str) {
         let (run, .., stage) = &self.id;
-        self.explained
-            .call_once(|| tracing::info!(%run, %stage, reason, "jobs are not taken from the cache"));
+        self.explained.call_once(
+            || tracing::info!(%run, %stage, reason, "jobs are not taken from the cache"),
+        );
     }
 }
 
@@ -177,7 +178,10 @@ impl Cache {
         // The job reads the present files, so its key must have those.
         let dependencies = stage.dependencies.get(Freshness::Verified).await;
         let dependencies = dependencies.map_err(unreadable)?;
-        key.recipe = stage.recipe.with(&scripts, &dependencies, &image.content).text();
+        key.recipe = stage
+            .recipe
+            .with(&scripts, &dependencies, &image.content)
+            .text();
         let is_stored = has_key && dependencies.gap.is_none();
         Ok(Decision::Run(Box::new(KeyedJob {
             stage,
@@ -332,8 +336,8 @@ impl Cache {
             return Ok(None);
         };
         let described = entry::describe(stored, Some(blobs)).await?;
-        let Some((mut done, mut items)) =
-            described.filter(|(done, items)| absent.covers(done, items) && self.may_use(stage, done, items))
+        let Some((mut done, mut items)) = described
+            .filter(|(done, items)| absent.covers(done, items) && self.may_use(stage, done, items))
         else {
             return Ok(None);
         };
@@ -360,7 +364,13 @@ async fn replay(items: Vec<Item>, info: &StageInfo, context: &Context) -> Result
     if !items.is_empty() {
         let emitted = context.emit(0, items).await;
         // A cleanup may have just deleted their files, which the next attempt finds out.
-        let uncounted = |failure: Failure| if failure.retry { failure.uncounted() } else { failure };
+        let uncounted = |failure: Failure| {
+            if failure.retry {
+                failure.uncounted()
+            } else {
+                failure
+            }
+        };
         emitted.map_err(|error| uncounted(emit::refused(&error)))?;
     }
     Ok(true)

@@ -225,7 +225,7 @@ fn a_writer_that_sigpipe_ends_is_no_failure() {
         yes | grep -q y && echo yes  ==  yes => 0
         ! yes | grep -q y || echo yes  ==  yes => 0
         (exit 141) | cat; echo on  ==  => 141 `(exit 141)`
-        (echo a; exit 3) | head -n 1; echo on  ==  a => 3 `(echo a; exit 3)`
+        (echo a; exit 3) | head -n 1 > /dev/null; echo on  ==  => 3 `(echo a; exit 3)`
         stubborn | head -n 1; echo on  ==  y => 1 `stubborn`
         if stubborn | grep -q y; then :; fi  ==  => 1 `stubborn`
         stubborn | head -n 1 || true  ==  y => 0

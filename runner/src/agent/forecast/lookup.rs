@@ -81,7 +81,13 @@ impl<'a> StageLookup<'a> {
         let hashes = ScriptHashes::new(Scripts::of_stage(stage, forecast.dir, &config.env));
         let mut unknown: Vec<Part> = Vec::new();
         if forecast.env.is_none() {
-            unknown.extend([Part::Programs, Part::Variables, Part::Options, Part::Packages, Part::Data]);
+            unknown.extend([
+                Part::Programs,
+                Part::Variables,
+                Part::Options,
+                Part::Packages,
+                Part::Data,
+            ]);
             if hashes.scripts.may_be_elsewhere() {
                 unknown.extend([Part::Scripts, Part::Modules]);
             }
@@ -106,13 +112,17 @@ impl<'a> StageLookup<'a> {
         let scripts = hashes.snapshot(None).await.unwrap_or_default();
         let params = key::params(stage, forecast.params);
         let pipeline = (forecast.pipeline, forecast.spec);
-        let mut subject = Subject::with_scripts(pipeline, stage, hashes.scripts.clone(), forecast.params);
+        let mut subject =
+            Subject::with_scripts(pipeline, stage, hashes.scripts.clone(), forecast.params);
         if forecast.env.is_none() {
             subject = subject.only_modules();
         }
         let dependencies = Tracker::new(subject).get(Freshness::Searched).await;
         let dependencies = dependencies.unwrap_or_default();
-        let gap = dependencies.gap.as_ref().map(|_| "no key can cover what it reads");
+        let gap = dependencies
+            .gap
+            .as_ref()
+            .map(|_| "no key can cover what it reads");
         let locale = &Locale::of_host().under(&config.env);
         let recipe = Recipe::new(forecast.pipeline, stage, &params, &config, locale);
         let recipe = recipe.with(&scripts, &dependencies, digest);
@@ -222,15 +232,24 @@ impl<'a> StageLookup<'a> {
             && let Ok(Some(item)) = self.item_hash(queue, job, old_rules).await
         {
             let recipe = Arc::default();
-            let found = queue.cache_entry(self.pipeline, name, CacheKey { item, recipe }).await;
+            let found = queue
+                .cache_entry(self.pipeline, name, CacheKey { item, recipe })
+                .await;
             if found.is_ok_and(|found| found.other_recipe.is_some()) {
-                return Prediction::Repeats("an earlier version has not given it a large result.json");
+                return Prediction::Repeats(
+                    "an earlier version has not given it a large result.json",
+                );
             }
         }
         Prediction::Runs(NEW_INPUT)
     }
 
-    async fn item_hash(&self, queue: &Queue, job: &Job, rules: ItemRules) -> Result<Option<Arc<str>>, BlobError> {
+    async fn item_hash(
+        &self,
+        queue: &Queue,
+        job: &Job,
+        rules: ItemRules,
+    ) -> Result<Option<Arc<str>>, BlobError> {
         let (mut item, blobs) = (job.own.item.clone(), queue.required_blobs().ok());
         // A worker loads a large payload before it computes the key.
         let has_value = match self.stage.http {

@@ -149,7 +149,9 @@ impl Job {
     /// Returns the items that the job passes on.
     fn products(&self, stage: &Stage, prediction: Prediction) -> Vec<Product> {
         let (items, routes) = match prediction {
-            Prediction::Runs(_) | Prediction::Repeats(_) | Prediction::Changed(..) => (vec![Item::default()], None),
+            Prediction::Runs(_) | Prediction::Repeats(_) | Prediction::Changed(..) => {
+                (vec![Item::default()], None)
+            }
             Prediction::Cached(done, emitted) | Prediction::Restored(done, emitted) => {
                 let handover = *done.handover.unwrap_or_default();
                 let items = if handover.drop || stage.emits || !emitted.is_empty() {

@@ -23,10 +23,7 @@ impl Script {
         }
         let is_library = self.word.split('.').any(|it| matches!(it, "so" | "dylib"));
         let path = std::path::absolute(&self.path)?;
-        let Some(program) = path
-            .to_str()
-            .filter(|_| is_native(&path) && !is_library)
-        else {
+        let Some(program) = path.to_str().filter(|_| is_native(&path) && !is_library) else {
             return std::fs::copy(&path, to).map(drop);
         };
         let quoted = shell_word(program);

@@ -2,8 +2,8 @@
 
 use super::SYSTEM_DIRS;
 use super::named::{NamedPaths, Pattern};
-use crate::hashes::stamp::Stamp;
 use crate::hashes::records::recorded_paths;
+use crate::hashes::stamp::Stamp;
 use quorate_core::types::Name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -13,8 +13,22 @@ use std::path::{Path, PathBuf};
 pub(super) const ENTRIES_MAX: usize = 100_000;
 /// The directories that belong to no command. A word such as `/` is mostly no path at all.
 const SHARED_DIRS: [&str; 16] = [
-    "/", "/etc", "/home", "/lib", "/media", "/mnt", "/opt", "/run", "/usr", "/usr/lib",
-    "/usr/local", "/usr/local/bin", "/usr/local/lib", "/usr/share", "/var", "/var/log",
+    "/",
+    "/etc",
+    "/home",
+    "/lib",
+    "/media",
+    "/mnt",
+    "/opt",
+    "/run",
+    "/usr",
+    "/usr/lib",
+    "/usr/local",
+    "/usr/local/bin",
+    "/usr/local/lib",
+    "/usr/share",
+    "/var",
+    "/var/log",
 ];
 const TEMPORARY_DIRS: [&str; 3] = ["/dev/shm", "/tmp", "/var/tmp"];
 /// A pattern with a shorter beginning, such as `/v[0-9]/`, is a regular expression. As a path, it would cover all of `/var`.
@@ -38,7 +52,11 @@ pub(super) struct Listing {
 pub(super) fn may_be_data(pattern: &Pattern, named: &NamedPaths) -> bool {
     let root = pattern.root();
     if pattern.end.is_some() && root == Path::new("/") {
-        let mut others = SHARED_DIRS.iter().chain(&TEMPORARY_DIRS).chain(&IGNORED_ROOTS).chain(&SYSTEM_DIRS);
+        let mut others = SHARED_DIRS
+            .iter()
+            .chain(&TEMPORARY_DIRS)
+            .chain(&IGNORED_ROOTS)
+            .chain(&SYSTEM_DIRS);
         let covers_system = others.any(|dir| dir.starts_with(&pattern.start));
         return pattern.start.len() >= PATTERN_START_BYTES_MIN && !covers_system;
     }
@@ -108,7 +126,10 @@ pub(super) fn list(pattern: &Pattern, named: &NamedPaths, pipeline: &Name) -> Op
     // A result is recorded before it is written, so the records are read last.
     if !listing.files.is_empty() {
         with_results.extend(pattern.root().ancestors().skip(1).map(Path::to_owned));
-        for result in with_results.iter().flat_map(|dir| recorded_paths(dir, pipeline)) {
+        for result in with_results
+            .iter()
+            .flat_map(|dir| recorded_paths(dir, pipeline))
+        {
             listing.files.remove(&result);
         }
     }

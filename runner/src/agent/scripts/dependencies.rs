@@ -3,8 +3,8 @@
 use super::data::{self, Listing};
 use super::modules::{FILES_MAX, Reach, Search};
 use super::named::{NamedPaths, Pattern};
-use super::shell::ShellScript;
 use super::packages::{self, NODE_MODULES};
+use super::shell::ShellScript;
 use super::{Lookup, Script, Scripts, has_extension, is_executable, is_reserved};
 use crate::agent::cache::key::params;
 use crate::hashes::stamp::Stamp;
@@ -63,7 +63,12 @@ impl Subject {
         (dir, env): (&Path, &[(OsString, OsString)]),
         overrides: &BTreeMap<String, String>,
     ) -> Self {
-        Self::with_scripts(pipeline, stage, Scripts::of_stage(stage, dir, env), overrides)
+        Self::with_scripts(
+            pipeline,
+            stage,
+            Scripts::of_stage(stage, dir, env),
+            overrides,
+        )
     }
 
     pub(in crate::agent) fn with_scripts(
@@ -97,8 +102,11 @@ impl Subject {
     /// Returns another stage that writes files which this one reads.
     fn writer_of(&self, read: &Pattern, named: &NamedPaths) -> Option<&Name> {
         let mut others = self.written_by_others.iter();
-        let found = others.find(|(_, written)| written.overlaps(read) && !named.written.contains(written));
-        found.map(|(name, _)| name).filter(|_| !named.written.contains(read))
+        let found =
+            others.find(|(_, written)| written.overlaps(read) && !named.written.contains(written));
+        found
+            .map(|(name, _)| name)
+            .filter(|_| !named.written.contains(read))
     }
 }
 
@@ -153,7 +161,10 @@ impl Dependencies {
     }
 
     fn add_modules(&mut self, search: &Search, scripts: &[Script], has_image: bool) {
-        let known: BTreeSet<PathBuf> = scripts.iter().map(|script| search.path_of(script)).collect();
+        let known: BTreeSet<PathBuf> = scripts
+            .iter()
+            .map(|script| search.path_of(script))
+            .collect();
         for (path, reach) in &search.files {
             let place = search.place_of(path);
             // An image has only the copies.
@@ -195,7 +206,10 @@ impl Dependencies {
     }
 
     fn add_data(&mut self, search: &Search, scripts: &[Script], subject: &Subject) {
-        let code = scripts.iter().map(|script| &script.path).chain(search.files.keys());
+        let code = scripts
+            .iter()
+            .map(|script| &script.path)
+            .chain(search.files.keys());
         let code: BTreeSet<PathBuf> = code.filter_map(|path| path.canonicalize().ok()).collect();
         let mut hashed = BTreeMap::new();
         for pattern in &search.named.read {
@@ -227,7 +241,8 @@ impl Dependencies {
                 continue;
             };
             let dirs = listing.dirs.iter().take(HASHED_FILES_MAX).cloned();
-            self.witnesses.extend(dirs.map(|(dir, stamp)| (dir, Some(stamp))));
+            self.witnesses
+                .extend(dirs.map(|(dir, stamp)| (dir, Some(stamp))));
             let bytes: u64 = listing.files.values().map(|stamp| stamp.size).sum();
             if listing.files.len() <= HASHED_FILES_MAX && bytes <= HASHED_BYTES_MAX {
                 let files = listing.files.into_iter();
@@ -276,13 +291,17 @@ impl Dependencies {
             parts.entry(dependency.kind).or_default().extend(own);
         }
         let digests = parts.into_iter();
-        self.digests = digests.map(|(kind, parts)| (kind, key("", &parts))).collect();
+        self.digests = digests
+            .map(|(kind, parts)| (kind, key("", &parts)))
+            .collect();
     }
 
     /// Whether each later change of a file gives it another stamp. It waits if that takes only a moment.
     pub(super) fn settle(&self) -> bool {
         let stamps = self.list.iter().flat_map(|dependency| &dependency.stamps);
-        stamps.max_by_key(|stamp| stamp.changed).is_none_or(Stamp::settle)
+        stamps
+            .max_by_key(|stamp| stamp.changed)
+            .is_none_or(Stamp::settle)
     }
 
     /// Whether a new search would probably find the same.
@@ -298,7 +317,8 @@ impl Dependencies {
         }
         let by_path = |found: &'a Self| -> BTreeMap<_, &'a Dependency> {
             let list = found.list.iter();
-            list.map(|dependency| ((&dependency.path, &dependency.name), dependency)).collect()
+            list.map(|dependency| ((&dependency.path, &dependency.name), dependency))
+                .collect()
         };
         let own = by_path(self);
         let others = by_path(other);
@@ -310,8 +330,15 @@ impl Dependencies {
 
 /// Returns the copies and the links that let the scripts in the directory of a job find their modules.
 pub(super) fn modules_to_place(search: &Search, has_image: bool) -> Vec<Script> {
-    let lookup = if has_image { Lookup::Copied } else { Lookup::Relative };
-    let copies = search.files.iter().filter(|(_, reach)| **reach == Reach::Copy);
+    let lookup = if has_image {
+        Lookup::Copied
+    } else {
+        Lookup::Relative
+    };
+    let copies = search
+        .files
+        .iter()
+        .filter(|(_, reach)| **reach == Reach::Copy);
     let copies = copies.filter_map(|(path, _)| Some((search.place_of(path)?, path)));
     let links = search.linked_dirs.iter().filter(|_| !has_image);
     let links = links.map(|dir| (search.place_of(dir).unwrap_or(NODE_MODULES.into()), dir));
@@ -325,7 +352,9 @@ pub(super) fn modules_to_place(search: &Search, has_image: bool) -> Vec<Script> 
 fn large_data(pattern: &Pattern, listing: &Listing) -> Dependency {
     let root = pattern.root();
     let files = listing.files.iter();
-    let texts: Vec<String> = files.map(|(path, stamp)| format!("{path:?} {stamp:?}")).collect();
+    let texts: Vec<String> = files
+        .map(|(path, stamp)| format!("{path:?} {stamp:?}"))
+        .collect();
     let parts: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
     let name = match &pattern.end {
         Some(end) => format!("a file {}*{end}", pattern.start),

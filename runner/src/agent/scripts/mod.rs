@@ -35,8 +35,8 @@ use words::words;
 
 /// A file that is not executable is a script if it has one of these extensions. Other files in a command are data or logs.
 const EXTENSIONS: &[&str] = &[
-    "awk", "bash", "cjs", "jl", "jq", "js", "lua", "mjs", "php", "pl", "py", "r", "rb", "sed", "sh",
-    "sql", "ts",
+    "awk", "bash", "cjs", "jl", "jq", "js", "lua", "mjs", "php", "pl", "py", "r", "rb", "sed",
+    "sh", "sql", "ts",
 ];
 /// The programs that `PATH` finds here do not count, so that an update of the system keeps the cache.
 const SYSTEM_DIRS: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];

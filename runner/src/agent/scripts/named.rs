@@ -33,7 +33,15 @@ const SEARCH_PATHS: [&str; 6] = [
     "VIRTUAL_ENV",
 ];
 /// An option, parameter or variable with one of these names holds a path that is written. One of [`OUTPUT_ENDINGS`] can follow.
-const OUTPUT_NAMES: [&str; 7] = ["cache", "dest", "destination", "out", "output", "temp", "tmp"];
+const OUTPUT_NAMES: [&str; 7] = [
+    "cache",
+    "dest",
+    "destination",
+    "out",
+    "output",
+    "temp",
+    "tmp",
+];
 const OUTPUT_ENDINGS: [&str; 6] = ["", "dir", "directory", "file", "folder", "path"];
 
 /// An absolute path, or all paths with a beginning and an end. It includes everything below them.
@@ -99,7 +107,9 @@ impl NamedPaths {
         let inherited = inherited.filter_map(|name| Some((name.into(), std::env::var_os(name)?)));
         let variables = inherited
             .chain(env.iter().cloned())
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+            .filter_map(|(name, value)| {
+                Some((name.into_string().ok()?, value.into_string().ok()?))
+            });
         Self {
             variables: variables.collect(),
             ..Self::default()
@@ -112,7 +122,8 @@ impl NamedPaths {
             if value.starts_with('/') && !is_output_name(name) {
                 self.add_path(Path::new(value));
             }
-            self.variables.insert(Stage::param_variable(name), value.clone());
+            self.variables
+                .insert(Stage::param_variable(name), value.clone());
         }
         self
     }
@@ -176,9 +187,12 @@ impl NamedPaths {
             return arguments.iter().for_each(|dir| self.add_dir(dir, project));
         }
         // The option `-t` of rsync takes no directory.
-        let is_copier = COPIERS.contains(&name) && (name != "rsync" || !arguments.contains(&"-t".to_owned()));
+        let is_copier =
+            COPIERS.contains(&name) && (name != "rsync" || !arguments.contains(&"-t".to_owned()));
         let target = target_of(arguments).filter(|_| is_copier);
-        let lock = arguments.iter().position(|word| name == "flock" && word.contains(['/', '$']));
+        let lock = arguments
+            .iter()
+            .position(|word| name == "flock" && word.contains(['/', '$']));
         let mut previous = "";
         for (index, word) in arguments.iter().enumerate() {
             let (option, value) = word.split_once('=').unwrap_or((previous, word));
@@ -276,8 +290,9 @@ impl NamedPaths {
 
     /// Returns the value of the variable after a `$`, if it is known, and the text that follows.
     fn substitute<'a>(&'a self, text: &'a str) -> (Option<&'a str>, &'a str) {
-        let split_name =
-            |text: &'a str| text.split_at(text.find(|next| !is_in_name(next)).unwrap_or(text.len()));
+        let split_name = |text: &'a str| {
+            text.split_at(text.find(|next| !is_in_name(next)).unwrap_or(text.len()))
+        };
         let value_of = |name: &str| self.variables.get(name).map(String::as_str);
         let Some(braced) = text.strip_prefix('{') else {
             let (name, rest) = split_name(text.strip_prefix("()").unwrap_or(text));
@@ -310,7 +325,10 @@ fn target_of(arguments: &[String]) -> Option<usize> {
     let first = arguments.iter().position(is_operand);
     let last = arguments.iter().rposition(is_operand);
     let names_directory = |word: &String| word == "-t" || word == "--target-directory";
-    let directory = arguments.iter().position(names_directory).map(|index| index + 1);
+    let directory = arguments
+        .iter()
+        .position(names_directory)
+        .map(|index| index + 1);
     directory.or(last).filter(|_| first != last)
 }
 
@@ -346,8 +364,16 @@ mod tests {
     fn a_path_is_read_unless_the_text_shows_that_it_is_written() {
         for (text, read, written) in [
             ("cat /d/a <$D/b 2>>/d/log >&2", "/d/a /d/b", "/d/log"),
-            ("x movie=/d/logo:y --in=\"${D}\"/c", "/d/c /d/logo /d/logo:y", ""),
-            ("cp -r /d/a \"$WORK_INPUT\" /d/site/ 2>&1", "/d/a", "/d/site"),
+            (
+                "x movie=/d/logo:y --in=\"${D}\"/c",
+                "/d/c /d/logo /d/logo:y",
+                "",
+            ),
+            (
+                "cp -r /d/a \"$WORK_INPUT\" /d/site/ 2>&1",
+                "/d/a",
+                "/d/site",
+            ),
             ("ln -s /d/a", "/d/a", ""),
             ("exec cp -t /d/site /d/a", "/d/a", "/d/site"),
             ("cat /d/$S.srt | tee /d/$(x).txt", "/d/*.srt", "/d/*.txt"),
@@ -356,7 +382,11 @@ mod tests {
             ("x --output-template /d/t", "/d/t", ""),
             ("f=/d/f; echo >>$f; MODEL=/d/m OUT=/d/o x", "/d/m", "/d/f"),
             ("f=/d/a; cat $f; f=/d/b; cat $f", "/d/a /d/b", ""),
-            ("export PATH=/d/bin:$PATH; until [ -e /d/go ]; do :; done", "", ""),
+            (
+                "export PATH=/d/bin:$PATH; until [ -e /d/go ]; do :; done",
+                "",
+                "",
+            ),
             ("cd /d; cat a > b", "/d /d/a", "/d/b"),
             ("cat \"$WORK_INPUT_DIR\"/a $(pwd)/b ${X:-/d/c}", "/d/c", ""),
             ("python3 <<E\nopen('/d/a')\nE", "/d/a", ""),

@@ -22,7 +22,10 @@ pub(super) struct Package {
 
 /// Returns the virtual or conda environment that has this file in its `bin`.
 pub(super) fn environment_of(program: &Path) -> Option<&Path> {
-    let prefix = program.parent().filter(|dir| dir.ends_with("bin"))?.parent()?;
+    let prefix = program
+        .parent()
+        .filter(|dir| dir.ends_with("bin"))?
+        .parent()?;
     let is_environment = prefix.join(VENV_CONFIG).is_file() || prefix.join(CONDA_META).is_dir();
     is_environment.then_some(prefix)
 }
@@ -47,7 +50,11 @@ pub(super) fn dirs_of_prefix(prefix: &Path, home: Option<&Path>) -> Vec<PathBuf>
     let mut dirs = Vec::new();
     for prefix in &prefixes {
         let is_system = prefix == Path::new("/usr") || prefix == Path::new("/");
-        let prefix = if is_system { Path::new("/usr/local") } else { prefix };
+        let prefix = if is_system {
+            Path::new("/usr/local")
+        } else {
+            prefix
+        };
         dirs.push(prefix.join(CONDA_META));
         for version in entries(&prefix.join("lib")) {
             if is_python(&name_of(&version)) {
@@ -98,7 +105,9 @@ pub(super) fn list(dir: &Path) -> Vec<Package> {
 fn python_package(path: PathBuf) -> Option<Package> {
     let file_name = name_of(&path);
     let stem = file_name.strip_suffix(".dist-info");
-    let (name, version) = stem.or(file_name.strip_suffix(".egg-info"))?.split_once('-')?;
+    let (name, version) = stem
+        .or(file_name.strip_suffix(".egg-info"))?
+        .split_once('-')?;
     let mut version = version.to_owned();
     // A package from a directory or a repository changes without a new version. Its record has the hashes of its files.
     if path.join("direct_url.json").exists() {
@@ -129,7 +138,11 @@ fn node_packages(dir: &Path) -> Vec<Package> {
         let path = dir.join(name);
         if let Ok(version) = sha256(&path) {
             let name = format!("list {NODE_MODULES}/{name}");
-            packages.push(Package { name, version, path });
+            packages.push(Package {
+                name,
+                version,
+                path,
+            });
         }
     }
     let with_scopes = entries(dir).into_iter().flat_map(|path| {
@@ -143,7 +156,11 @@ fn node_packages(dir: &Path) -> Vec<Package> {
         let path = package.join("package.json");
         if let (Ok(name), Ok(version)) = (package.strip_prefix(dir), sha256(&path)) {
             let name = name.to_string_lossy().into_owned();
-            packages.push(Package { name, version, path });
+            packages.push(Package {
+                name,
+                version,
+                path,
+            });
         }
     }
     packages
@@ -155,7 +172,9 @@ pub(super) fn owned_names(site: &Path) -> BTreeSet<String> {
     for package in list(site) {
         for record in ["RECORD", "top_level.txt"] {
             let text = std::fs::read_to_string(package.path.join(record)).unwrap_or_default();
-            let own = text.lines().filter_map(|line| line.split(['/', '.', ',']).next());
+            let own = text
+                .lines()
+                .filter_map(|line| line.split(['/', '.', ',']).next());
             names.extend(own.collect::<BTreeSet<_>>().into_iter().map(str::to_owned));
         }
     }
@@ -191,7 +210,10 @@ fn name_of(path: &Path) -> String {
 /// Returns the sorted entries of a directory, if it can be read.
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = dir.read_dir().into_iter().flatten().map_while(Result::ok);
-    let mut paths: Vec<PathBuf> = entries.take(ENTRIES_MAX).map(|entry| entry.path()).collect();
+    let mut paths: Vec<PathBuf> = entries
+        .take(ENTRIES_MAX)
+        .map(|entry| entry.path())
+        .collect();
     paths.sort();
     paths
 }

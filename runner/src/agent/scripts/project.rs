@@ -66,7 +66,9 @@ impl ProjectScripts {
             let scripts = Scripts::new(&stage.command, &this.dir, &[]).find();
             let absolute = scripts.iter().filter(|script| script.word.starts_with('/'));
             let mut dirs = absolute.flat_map(|script| {
-                let dirs = wanted.keys().filter_map(|name| script.word.strip_suffix(name.as_str()));
+                let dirs = wanted
+                    .keys()
+                    .filter_map(|name| script.word.strip_suffix(name.as_str()));
                 dirs.filter(|dir| dir.ends_with('/'))
             });
             Ok(match dirs.next() {
@@ -77,12 +79,20 @@ impl ProjectScripts {
         found.await.ok().flatten()
     }
 
-    fn difference_in(&self, dir: &Path, stage: &Stage, wanted: &BTreeMap<String, String>) -> Option<String> {
+    fn difference_in(
+        &self,
+        dir: &Path,
+        stage: &Stage,
+        wanted: &BTreeMap<String, String>,
+    ) -> Option<String> {
         let differs = |(name, hash): &(&String, &String)| {
             let path = dir.join(name);
             let Ok(metadata) = path.metadata() else {
                 // A job finds a declared file in `WORK_FILES_DIR`.
-                return !stage.files.iter().any(|declared| Path::new(name).starts_with(declared));
+                return !stage
+                    .files
+                    .iter()
+                    .any(|declared| Path::new(name).starts_with(declared));
             };
             let found = self.hashes.hash_script(&path, Stamp::of(&metadata));
             !found.is_ok_and(|found| *found == ***hash)

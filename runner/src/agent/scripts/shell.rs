@@ -71,8 +71,13 @@ impl ShellScript {
     fn add_command(&mut self, mut words: Vec<String>, depth: usize) {
         let shell = words.iter().position(|word| is_shell(word));
         let index = shell.and_then(|shell| Some(shell + script_index(&words[shell..])?));
-        let text = index.filter(|_| depth < DEPTH_MAX).map(|index| words.remove(index));
-        if words.first().is_some_and(|name| DECLARATIONS.contains(&name.as_str())) {
+        let text = index
+            .filter(|_| depth < DEPTH_MAX)
+            .map(|index| words.remove(index));
+        if words
+            .first()
+            .is_some_and(|name| DECLARATIONS.contains(&name.as_str()))
+        {
             let assignments = words.iter().filter_map(|word| assignment(word));
             self.assignments.extend(assignments);
             words.retain(|word| assignment(word).is_none());
@@ -115,7 +120,10 @@ impl Parser<'_> {
             } else if self.skip("<<-") || self.skip("<<") {
                 let last_line = self.operand(end);
                 self.here_documents.push(last_line);
-            } else if [">>", ">|", ">&", ">", "<>"].iter().any(|sign| self.skip(sign)) {
+            } else if [">>", ">|", ">&", ">", "<>"]
+                .iter()
+                .any(|sign| self.skip(sign))
+            {
                 let target = self.operand(end);
                 self.script.written.push(target);
             } else if self.skip("<&") || self.skip("<") {
@@ -306,8 +314,13 @@ mod tests {
 
     #[test]
     fn incomplete_and_deep_scripts_end() {
-        for part in ["$(", "(", "\"`", "'", "<<", "${", "\\", ")", "ü#", "`<<`", ">", "sh -c "] {
-            assert!(!ShellScript::parse(&part.repeat(10_001)).runs("b"), "{part}");
+        for part in [
+            "$(", "(", "\"`", "'", "<<", "${", "\\", ")", "ü#", "`<<`", ">", "sh -c ",
+        ] {
+            assert!(
+                !ShellScript::parse(&part.repeat(10_001)).runs("b"),
+                "{part}"
+            );
         }
     }
 }

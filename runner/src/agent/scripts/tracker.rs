@@ -48,7 +48,10 @@ impl Tracker {
     }
 
     /// Returns the dependencies with their hashes.
-    pub(in crate::agent) async fn get(&self, freshness: Freshness) -> io::Result<Arc<Dependencies>> {
+    pub(in crate::agent) async fn get(
+        &self,
+        freshness: Freshness,
+    ) -> io::Result<Arc<Dependencies>> {
         let mut last = self.last.lock().await;
         if let Some(known) = last.clone().filter(|known| Instant::now() < known.expires) {
             let found = Arc::clone(&known.found);

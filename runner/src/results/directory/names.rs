@@ -133,10 +133,7 @@ fn index_equal_paths(wanted: &mut [ResultFile<'_>]) {
 /// Numbers the payloads of one input that have the same name, such as emitted lines. No command can choose their names.
 fn number_payloads(wanted: &mut [ResultFile<'_>]) {
     let mut groups = BTreeMap::<_, Vec<&mut String>>::new();
-    for file in wanted
-        .iter_mut()
-        .filter(|file| file.content.is_value())
-    {
+    for file in wanted.iter_mut().filter(|file| file.content.is_value()) {
         groups
             .entry((file.input, file.path.clone()))
             .or_default()

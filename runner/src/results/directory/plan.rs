@@ -82,7 +82,10 @@ pub(super) fn collisions<'a>(wanted: &'a [ResultFile<'a>]) -> Vec<([&'a str; 2],
 
 /// Returns one result for each path.
 fn by_path<'a>(wanted: &'a [ResultFile<'a>]) -> BTreeMap<&'a str, &'a ResultFile<'a>> {
-    wanted.iter().map(|file| (file.path.as_str(), file)).collect()
+    wanted
+        .iter()
+        .map(|file| (file.path.as_str(), file))
+        .collect()
 }
 
 impl ResultFile<'_> {
@@ -108,7 +111,8 @@ impl<'a> FilesOnDisk<'a> {
     pub(super) fn plan(&self) -> Plan<'a> {
         let mut plan = Plan::default();
         for (paths, reason) in collisions(self.wanted) {
-            plan.blocked.extend(paths.map(|path| (path, reason.clone())));
+            plan.blocked
+                .extend(paths.map(|path| (path, reason.clone())));
         }
         let wanted = by_path(self.wanted);
         for (&path, &file) in &wanted {
@@ -216,7 +220,11 @@ impl<'a> FilesOnDisk<'a> {
     }
 
     /// Fails if a path has a file that may not be removed, or replaced by `successor`.
-    fn check_disposable(&self, path: &str, successor: Option<&ResultFile<'_>>) -> Result<(), String> {
+    fn check_disposable(
+        &self,
+        path: &str,
+        successor: Option<&ResultFile<'_>>,
+    ) -> Result<(), String> {
         match self.at(path) {
             Found::Unusable(reason) => return Err(reason.clone()),
             Found::File(_, None) => {

@@ -43,7 +43,10 @@ impl Work {
     pub(super) fn of(input: &str, maker: &Maker) -> Self {
         Self {
             input: input.to_owned(),
-            payload: maker.payload.as_ref().and_then(|payload| payload.hash.clone()),
+            payload: maker
+                .payload
+                .as_ref()
+                .and_then(|payload| payload.hash.clone()),
             inputs: maker.inputs.clone(),
             stage: maker.stage.clone(),
         }

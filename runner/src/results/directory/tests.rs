@@ -49,7 +49,8 @@ impl Site {
             stage: Name::new(if mode == Mode::OtherStage { "t" } else { "s" }).unwrap(),
             params: (mode == Mode::OtherParams).to_string(),
             run_ms: 0,
-            options: (mode != Mode::UnknownOptions).then(|| (mode == Mode::OtherOptions).to_string()),
+            options: (mode != Mode::UnknownOptions)
+                .then(|| (mode == Mode::OtherOptions).to_string()),
             payload: None,
             inputs: None,
         };
@@ -92,7 +93,10 @@ impl Site {
             prunes: matches!(mode, Mode::Prune | Mode::SkippedAndPrune),
             params: maker.params.clone(),
             options: maker.options.clone(),
-            renewed: wanted.iter().map(|file| Work::of(file.input, &file.maker)).collect(),
+            renewed: wanted
+                .iter()
+                .map(|file| Work::of(file.input, &file.maker))
+                .collect(),
             ..Scope::default()
         };
         let directory = Directory {
@@ -137,7 +141,10 @@ impl Site {
 
 #[tokio::test]
 async fn only_the_results_of_the_inputs_of_a_complete_run_are_removed() {
-    use Mode::{Complete, Held, OtherOptions, OtherParams, OtherStage, Prune, SkippedAndPrune, UnknownOptions};
+    use Mode::{
+        Complete, Held, OtherOptions, OtherParams, OtherStage, Prune, SkippedAndPrune,
+        UnknownOptions,
+    };
     for (first, mode, second, error, expected) in [
         ("a:x=1 a:d/e/y=1 b:z=1", Complete, "a:x=2", "", "x=2 z=1"),
         ("a:x=1", Complete, "a", "", "x=1"),

@@ -16,7 +16,9 @@ impl Search {
         self.named.add_script(script, &self.project);
         for dir in self.named.search_path("PATH") {
             let program = self.project.join(&dir).join("python");
-            if let Some(prefix) = packages::environment_of(&program).filter(|_| !old_path.contains(&dir)) {
+            if let Some(prefix) =
+                packages::environment_of(&program).filter(|_| !old_path.contains(&dir))
+            {
                 self.add_prefix(prefix);
             }
         }
@@ -45,7 +47,11 @@ impl Search {
             if index > 0 && !is_sourced && !has_extension(word) {
                 continue;
             }
-            let files = if index == 0 { self.programs(word) } else { self.files_of(word) };
+            let files = if index == 0 {
+                self.programs(word)
+            } else {
+                self.files_of(word)
+            };
             for (path, reach) in files {
                 if let Some(prefix) = packages::environment_of(&path) {
                     self.add_prefix(prefix);
@@ -74,7 +80,9 @@ impl Search {
             return self.files_of(word);
         }
         let dirs = self.named.search_path("PATH").into_iter();
-        let mut paths = dirs.filter(|dir| dir.is_absolute()).map(|dir| dir.join(&name));
+        let mut paths = dirs
+            .filter(|dir| dir.is_absolute())
+            .map(|dir| dir.join(&name));
         let found = paths.find(|path| is_executable(path));
         found.map(|path| (path, Reach::Host)).into_iter().collect()
     }
@@ -97,7 +105,8 @@ impl Search {
         for dir in packages::dirs_of_prefix(prefix, home.as_deref()) {
             if self.package_dirs.insert(dir.clone()) {
                 let roots = packages::editable_roots(&dir).into_iter();
-                self.python_roots.extend(roots.map(|root| (cleaned(&root), Reach::Host)));
+                self.python_roots
+                    .extend(roots.map(|root| (cleaned(&root), Reach::Host)));
             }
         }
     }
@@ -112,7 +121,8 @@ impl Search {
         let in_project = cleaned(&self.project.join(root));
         self.python_roots.insert((in_project, Reach::Copy));
         let dirs = self.named.dirs.iter();
-        self.python_roots.extend(dirs.map(|dir| (cleaned(&dir.join(root)), Reach::Host)));
+        self.python_roots
+            .extend(dirs.map(|dir| (cleaned(&dir.join(root)), Reach::Host)));
     }
 
     /// Follows `python -m MODULE`, `python -c CODE`, and code in a here-document. They import from the working directory.
@@ -131,7 +141,9 @@ impl Search {
             }
         }
         let elsewhere = self.named.dirs.iter().map(|dir| (dir.clone(), Reach::Host));
-        let dirs: Vec<_> = elsewhere.chain([(self.project.clone(), Reach::Copy)]).collect();
+        let dirs: Vec<_> = elsewhere
+            .chain([(self.project.clone(), Reach::Copy)])
+            .collect();
         for (dir, reach) in dirs {
             for text in &texts {
                 self.follow_python(text, [&dir, &dir], reach);
@@ -149,7 +161,9 @@ impl Search {
             return;
         };
         let programs = self.programs(&command[0]);
-        let installations = programs.iter().filter_map(|(path, _)| path.ancestors().nth(2));
+        let installations = programs
+            .iter()
+            .filter_map(|(path, _)| path.ancestors().nth(2));
         let mut bases: Vec<PathBuf> = installations.map(Path::to_owned).collect();
         bases.extend(self.named.search_path("MAMBA_ROOT_PREFIX"));
         for home in self.named.search_path("HOME") {

@@ -26,7 +26,14 @@ const FIRST_LINE_BYTES_MAX: u64 = 512;
 const PACKAGE_DIRS: [&str; 3] = ["dist-packages", NODE_MODULES, "site-packages"];
 /// The directories of the system, whose updates keep the cache.
 const SYSTEM_ROOTS: [&str; 8] = [
-    "/bin", "/lib", "/nix", "/sbin", "/usr/bin", "/usr/lib", "/usr/sbin", "/usr/share",
+    "/bin",
+    "/lib",
+    "/nix",
+    "/sbin",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/sbin",
+    "/usr/share",
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,11 +52,13 @@ impl Language {
             Some("bash" | "sh") => return Some(Self::Shell),
             _ => {}
         }
-        interpreter.iter().find_map(|word| match program_name(word) {
-            "node" | "nodejs" => Some(Self::Node),
-            name if packages::is_python(name) => Some(Self::Python),
-            name => shell::is_shell(name).then_some(Self::Shell),
-        })
+        interpreter
+            .iter()
+            .find_map(|word| match program_name(word) {
+                "node" | "nodejs" => Some(Self::Node),
+                name if packages::is_python(name) => Some(Self::Python),
+                name => shell::is_shell(name).then_some(Self::Shell),
+            })
     }
 }
 
@@ -100,7 +109,11 @@ pub(super) struct Search {
 
 impl Search {
     /// Follows a command with these scripts. It stops after more than [`FILES_MAX`] files.
-    pub(super) fn run(command: &Scripts, scripts: &[Script], params: &BTreeMap<String, String>) -> Self {
+    pub(super) fn run(
+        command: &Scripts,
+        scripts: &[Script],
+        params: &BTreeMap<String, String>,
+    ) -> Self {
         let project = Path::new(".").join(&command.dir);
         let mut search = Self {
             project: project.canonicalize().unwrap_or(project),
@@ -121,8 +134,15 @@ impl Search {
         }
         let mut words = command.command.clone();
         // The agent starts a program with a relative path in its place.
-        if let Some(program) = words.first_mut().filter(|word| word.contains('/') && !command.has_image) {
-            *program = search.project.join(&*program).to_string_lossy().into_owned();
+        if let Some(program) = words
+            .first_mut()
+            .filter(|word| word.contains('/') && !command.has_image)
+        {
+            *program = search
+                .project
+                .join(&*program)
+                .to_string_lossy()
+                .into_owned();
         }
         search.follow_shell(&ShellScript::of_command(&words));
         while let Some(module) = search.pending.pop_front()
@@ -145,7 +165,8 @@ impl Search {
     /// Returns the path of a file in the directory of a job, if it can have one.
     pub(super) fn place_of(&self, path: &Path) -> Option<PathBuf> {
         let mut links = self.links.iter();
-        let next_to_link = links.find_map(|(real, dir)| Some(dir.join(path.strip_prefix(real).ok()?)));
+        let next_to_link =
+            links.find_map(|(real, dir)| Some(dir.join(path.strip_prefix(real).ok()?)));
         next_to_link.or_else(|| Some(path.strip_prefix(&self.project).ok()?.to_owned()))
     }
 
@@ -189,17 +210,31 @@ impl Search {
             self.add_prefix(prefix);
         }
         let own = real.strip_prefix(&self.project).unwrap_or(&real);
-        let is_installed = own.iter().any(|name| PACKAGE_DIRS.iter().any(|dir| name == *dir));
+        let is_installed = own
+            .iter()
+            .any(|name| PACKAGE_DIRS.iter().any(|dir| name == *dir));
         if is_installed && !self.unowned.iter().any(|top| module.path.starts_with(top)) {
-            let outermost = real.ancestors().filter(|dir| dir.ends_with(NODE_MODULES)).last();
+            let outermost = real
+                .ancestors()
+                .filter(|dir| dir.ends_with(NODE_MODULES))
+                .last();
             self.package_dirs.extend(outermost.map(Path::to_owned));
             return;
         }
-        let named = module.path.strip_prefix(&self.project).unwrap_or(&module.path);
-        if SYSTEM_ROOTS.iter().any(|root| own.starts_with(root) || named.starts_with(root)) {
+        let named = module
+            .path
+            .strip_prefix(&self.project)
+            .unwrap_or(&module.path);
+        if SYSTEM_ROOTS
+            .iter()
+            .any(|root| own.starts_with(root) || named.starts_with(root))
+        {
             return;
         }
-        let reach = self.files.entry(module.path.clone()).or_insert(module.reach);
+        let reach = self
+            .files
+            .entry(module.path.clone())
+            .or_insert(module.reach);
         *reach = module.reach.min(*reach);
 
         let Some((main, language)) = module.main.clone().or_else(|| self.start(&real)) else {
@@ -220,7 +255,11 @@ impl Search {
             Language::Shell => self.follow_shell_file(&text, [&dir, &main], module.reach),
             // Python follows a link to the main script, but not one to a module.
             Language::Python if module.main.is_some() => {
-                self.follow_python(&text, [&module.path.with_file_name(""), &main], module.reach);
+                self.follow_python(
+                    &text,
+                    [&module.path.with_file_name(""), &main],
+                    module.reach,
+                );
             }
             Language::Python => self.follow_python(&text, [&dir, &main], module.reach),
         }
@@ -229,7 +268,9 @@ impl Search {
     /// Follows the interpreter of a program. Returns its directory and its language, if it is a script in a known one.
     fn start(&mut self, real: &Path) -> Option<(PathBuf, Language)> {
         let start = read(real, FIRST_LINE_BYTES_MAX);
-        let line = start.strip_prefix("#!").and_then(|text| text.lines().next());
+        let line = start
+            .strip_prefix("#!")
+            .and_then(|text| text.lines().next());
         let words = line.unwrap_or_default().split_whitespace();
         let interpreter: Vec<String> = words.map(str::to_owned).collect();
         for word in &interpreter {
@@ -248,7 +289,8 @@ impl Search {
         }
         let names = python::imported_names(text);
         let absolute = names.iter().filter(|name| !name.starts_with('.'));
-        self.python_imports.extend(absolute.map(|name| (name.clone(), main.to_owned())));
+        self.python_imports
+            .extend(absolute.map(|name| (name.clone(), main.to_owned())));
         let mut roots = vec![(main.to_owned(), reach)];
         roots.extend(self.python_roots.iter().cloned());
         for name in &names {
@@ -273,13 +315,20 @@ impl Search {
                 continue;
             }
             let owned = self.owned.entry(site.clone());
-            if owned.or_insert_with(|| packages::owned_names(&site)).contains(top) {
+            if owned
+                .or_insert_with(|| packages::owned_names(&site))
+                .contains(top)
+            {
                 continue;
             }
             let path = cleaned(&site.join(top));
             self.unowned.extend([path.with_extension("py"), path]);
             for file in files {
-                self.add(&file, Reach::Host, Some((main.to_owned(), Language::Python)));
+                self.add(
+                    &file,
+                    Reach::Host,
+                    Some((main.to_owned(), Language::Python)),
+                );
             }
         }
     }

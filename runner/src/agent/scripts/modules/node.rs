@@ -13,7 +13,9 @@ pub(super) fn resolve(name: &str, dir: &Path) -> Option<PathBuf> {
 
 /// Returns the package in a name such as `@scope/package/file`, unless the name is a path.
 pub(super) fn package_of(name: &str) -> Option<&str> {
-    let slash = name.match_indices('/').nth(usize::from(name.starts_with('@')));
+    let slash = name
+        .match_indices('/')
+        .nth(usize::from(name.starts_with('@')));
     let package = &name[..slash.map_or(name.len(), |(index, _)| index)];
     Some(package).filter(|_| !is_path(name) && !name.is_empty())
 }

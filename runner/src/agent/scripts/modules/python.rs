@@ -32,7 +32,10 @@ fn names_in_calls(text: &str) -> impl Iterator<Item = String> {
         let string = argument.trim_start().strip_prefix(['\'', '"'])?;
         let (name, _) = string.split_once(['\'', '"'])?;
         let is_word = |part: &str| {
-            !part.is_empty() && part.chars().all(|next| next.is_alphanumeric() || next == '_')
+            !part.is_empty()
+                && part
+                    .chars()
+                    .all(|next| next.is_alphanumeric() || next == '_')
         };
         name.split('.').all(is_word).then(|| name.to_owned())
     })

@@ -8,7 +8,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 /// Creates these files in a project, and a stage with this command. `@` stands for the directory of the project.
-fn with_project<T>(command: &[&str], files: &[(&str, &str)], find: impl FnOnce(&Stage, &Path) -> T) -> T {
+fn with_project<T>(
+    command: &[&str],
+    files: &[(&str, &str)],
+    find: impl FnOnce(&Stage, &Path) -> T,
+) -> T {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().canonicalize().unwrap().join("project");
     let filled = |text: &str| text.replace("@/", &format!("{}/", dir.display()));
@@ -27,7 +31,10 @@ fn with_project<T>(command: &[&str], files: &[(&str, &str)], find: impl FnOnce(&
 /// Returns the sorted names of the modules, or of the packages.
 fn names(command: &[&str], files: &[(&str, &str)], are_packages: bool) -> String {
     with_project(command, files, |stage, dir| {
-        let env = [("HOME".into(), dir.into()), ("PATH".into(), dir.join("bin").into())];
+        let env = [
+            ("HOME".into(), dir.into()),
+            ("PATH".into(), dir.join("bin").into()),
+        ];
         let spec = PipelineSpec::new(Vec::new());
         let subject = Subject::new((&stage.name, &spec), stage, (dir, &env), &BTreeMap::new());
         let found = Dependencies::find(&subject);
@@ -35,7 +42,14 @@ fn names(command: &[&str], files: &[(&str, &str)], are_packages: bool) -> String
         let mut names = Vec::new();
         for dependency in found.list {
             if (dependency.kind == DependencyKind::Package) == are_packages {
-                names.push(dependency.name.rsplit(' ').next().unwrap().replace(above, ""));
+                names.push(
+                    dependency
+                        .name
+                        .rsplit(' ')
+                        .next()
+                        .unwrap()
+                        .replace(above, ""),
+                );
             }
         }
         names.sort();
@@ -98,14 +112,23 @@ fn packages_are_those_of_the_environment_that_the_command_uses() {
         ("venv/pyvenv.cfg", "home = /usr/bin"),
         ("venv/bin/python", ""),
         ("venv/bin/activate", ""),
-        ("venv/lib/python3.12/site-packages/textlib-1.0.dist-info/RECORD", ""),
-        ("venv/lib/python3.12/site-packages/own.pth", "import os\n@/src"),
+        (
+            "venv/lib/python3.12/site-packages/textlib-1.0.dist-info/RECORD",
+            "",
+        ),
+        (
+            "venv/lib/python3.12/site-packages/own.pth",
+            "import os\n@/src",
+        ),
         ("src/own.py", ""),
         ("step", "#!@/venv/bin/python\nimport own"),
         ("conda/bin/samtools", ""),
         ("conda/conda-meta/sam-tools-1.9-h1_0.json", ""),
         ("bin/python3", ""),
-        (".local/lib/python3.12/site-packages/mine-2.dist-info/RECORD", ""),
+        (
+            ".local/lib/python3.12/site-packages/mine-2.dist-info/RECORD",
+            "",
+        ),
         ("step.js", "require('@scope/left/pad'); require('fs')"),
         ("plain.js", "require('fs')"),
         ("node_modules/@scope/left/package.json", ""),
@@ -120,7 +143,11 @@ fn packages_are_those_of_the_environment_that_the_command_uses() {
         ("node step.js", "@scope/left"),
         ("node plain.js; sort", ""),
     ] {
-        assert_eq!(names(&["sh", "-c", script], &files, true), expected, "{script}");
+        assert_eq!(
+            names(&["sh", "-c", script], &files, true),
+            expected,
+            "{script}"
+        );
     }
     assert_eq!(modules(&["./step"], &files), "src/own.py");
 }
@@ -173,11 +200,7 @@ fn a_shell_script_reaches_its_neighbors_through_its_own_path() {
             ("c.py", "import d"),
             ("d.py", ""),
         ];
-        assert_eq!(
-            modules(&["./step.sh"], &files),
-            expected,
-            "{step}"
-        );
+        assert_eq!(modules(&["./step.sh"], &files), expected, "{step}");
     }
 }
 
@@ -207,12 +230,18 @@ fn a_module_that_no_package_owns_counts_in_an_environment() {
     let files = [
         ("venv/pyvenv.cfg", "home = /usr/bin"),
         ("venv/bin/python", ""),
-        ("venv/lib/python3/site-packages/PyYAML-6.dist-info/RECORD", "yaml/__init__.py,,"),
+        (
+            "venv/lib/python3/site-packages/PyYAML-6.dist-info/RECORD",
+            "yaml/__init__.py,,",
+        ),
         ("venv/lib/python3/site-packages/yaml/__init__.py", ""),
         ("venv/lib/python3/site-packages/mine.py", ""),
         ("step", "#!@/venv/bin/python\nimport yaml, mine"),
     ];
-    assert_eq!(modules(&["./step"], &files), "venv/lib/python3/site-packages/mine.py");
+    assert_eq!(
+        modules(&["./step"], &files),
+        "venv/lib/python3/site-packages/mine.py"
+    );
 }
 
 #[test]
