@@ -52,9 +52,8 @@ enum Command {
 A stage is a command as for `quorate work`, whose result.json and output files are the next item.
 It also receives these variables:
   WORK_RUN, WORK_STAGE    the run and the stage
-  WORK_EMIT_FILE          with emits = true: each line that the command appends becomes an item
-  WORK_OUTPUT_DIR/items/  with emits = true: each entry becomes an item, at once if it is
-                          renamed into place
+  WORK_EMIT_FILE          each line that the command appends becomes an item
+  WORK_OUTPUT_DIR/items/  each entry becomes an item, at once if it is renamed into place
   WORK_ROUTE_FILE         a splitter writes the routes of its item here, one per line
   WORK_MANIFEST_FILE      for a join or reduce stage: its items, whose payloads are the lines of
                           WORK_ITEM_FILE, and whose files are in WORK_INPUT_DIR

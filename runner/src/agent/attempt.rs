@@ -3,14 +3,14 @@
 use super::cache::KeyedJob;
 use super::checkpoint::{self, Checkpoints};
 use super::display::Entry;
-use super::emit::{self, Emission, Emitter};
+use super::emit::{Emission, Emitter};
 use super::files::{self, InputTimes, Layout, io_failure, lost};
 use super::manifest;
 use super::process::Variables;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
 use super::scripts::Script;
-use super::workdir::{AttemptDir, EMIT, ITEMS};
+use super::workdir::AttemptDir;
 use super::workspace::Workspace;
 use bytes::Bytes;
 use quorate_core::lock;
@@ -107,7 +107,6 @@ impl<'a> Attempt<'a> {
     ) -> Result<Settlement, Failure> {
         let result = match result {
             Ok(Settlement::Complete(done)) => Box::pin(self.unless_misplaced(&dir, done)).await,
-            Err(failure) => Err(self.explain_missing_items(failure)),
             other => other,
         };
         dir.remove().await;
@@ -133,18 +132,6 @@ impl<'a> Attempt<'a> {
             }
         }
         Ok(Settlement::Complete(done))
-    }
-
-    /// Adds the remedy if a command has complained about the items directory, which only a stage that emits has.
-    fn explain_missing_items(&self, failure: Failure) -> Failure {
-        let path = format!("{}/{ITEMS}", AttemptDir::name_for(self.lease));
-        if self.emission() != Emission::Undeclared || !failure.log_tail.contains(&path) {
-            return failure;
-        }
-        Failure {
-            error: format!("{}; to emit items, {}", failure.error, emit::DECLARE).into(),
-            ..failure
-        }
     }
 
     pub(super) fn emission(&self) -> Emission {
@@ -177,17 +164,12 @@ impl<'a> Attempt<'a> {
         dir: &AttemptDir,
         prefix: &'a str,
     ) -> Result<Option<Emitter<'a>>, Failure> {
-        match (self.emission(), &self.lease.stage) {
-            (Emission::Declared | Emission::Optional, Some(stage)) => {
-                let emitter = Emitter::new(self, stage.emitted, dir, prefix).map(Some);
-                emitter.map_err(cannot_start("cannot watch for items"))
-            }
-            // The cluster passes on no output of a job that has emitted.
-            (_, Some(stage)) if stage.emitted > 0 => {
-                Err(emit::undeclared("an earlier attempt has emitted items"))
-            }
-            _ => Ok(None),
-        }
+        let stage = self.lease.stage.as_ref();
+        let Some(stage) = stage.filter(|stage| stage.kind.emits()) else {
+            return Ok(None);
+        };
+        let emitter = Emitter::new(self, stage.emitted, dir, prefix).map(Some);
+        emitter.map_err(cannot_start("cannot watch for items"))
     }
 
     /// Fails if the stage of a job would not pass on what its command has written.
@@ -196,10 +178,7 @@ impl<'a> Attempt<'a> {
             Emission::Impossible if stage.kind.filters_or_routes() => {
                 lost::check_no_outputs(&dir.dir, stage.kind).await
             }
-            Emission::Undeclared if dir.dir.open_file(EMIT).is_ok() => Err(emit::undeclared(
-                "the job has written items to WORK_EMIT_FILE or to its response",
-            )),
-            Emission::Optional => {
+            Emission::Unknown => {
                 let Err(lost) = lost::check_next_to_items(&dir.dir).await else {
                     return Ok(());
                 };

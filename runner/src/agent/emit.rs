@@ -41,20 +41,17 @@ const UPLOADS_MAX: usize = 8;
 /// Number of bytes of the emit file that are read again, to notice that the command overwrites the file.
 const TAIL_BYTES: usize = 256;
 
-/// The remedy for a job that emits in a stage that does not.
-pub(super) const DECLARE: &str = "add `emits = true` to the stage";
-
 /// Whether a job emits items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Emission {
     /// It belongs to no pipeline, or to a kind of stage that cannot emit.
     Impossible,
-    /// Its stage lacks `emits`, so its output is its only item.
-    Undeclared,
+    /// Its stage lacks `emits`, so its output is its item unless it writes only items.
+    Optional,
     /// Its stage has `emits`, and passes on nothing else.
     Declared,
-    /// Its pipeline has no edition, so it can emit whether or not its stage has `emits`.
-    Optional,
+    /// Its pipeline has no edition, so only the stored definition says whether its stage has `emits`.
+    Unknown,
 }
 
 impl Emission {
@@ -65,15 +62,10 @@ impl Emission {
         }
         match keyed {
             Some(job) if job.emits() => Self::Declared,
-            Some(_) => Self::Undeclared,
-            None => Self::Optional,
+            Some(_) => Self::Optional,
+            None => Self::Unknown,
         }
     }
-}
-
-/// Returns the failure of a job that emits in a stage without `emits`.
-pub(super) fn undeclared(cause: &str) -> Failure {
-    Failure::dead(format!("{cause}, but its stage does not emit; {DECLARE}"))
 }
 
 /// Returns the failure for items that the cluster has refused. Those that differ from the items of an earlier attempt are invalid.
@@ -239,11 +231,16 @@ impl<'a> Emitter<'a> {
                 "the command writes to WORK_EMIT_FILE and renames files into WORK_OUTPUT_DIR/items; use only one of the two",
             ));
         }
-        let rest = self.remaining_entries().await?;
-        let has_emitted = self.offset.is_some() || !self.names.is_empty() || !rest.is_empty();
-        if has_emitted || self.emission == Emission::Declared {
+        let has_streamed = self.offset.is_some() || !self.names.is_empty();
+        if has_streamed || self.emission == Emission::Declared {
             lost::check_next_to_items(&self.dir).await?;
+        } else if lost::file_next_to_items(&self.dir).await?.is_some() {
+            // The directory is a part of the output, as in a website.
+            self.outbox.finish()?;
+            return Ok(false);
         }
+        let rest = self.remaining_entries().await?;
+        let has_emitted = has_streamed || !rest.is_empty();
         self.entries(rest).await?;
         self.outbox.finish()?;
         // The items are not outputs of the job.

@@ -400,7 +400,7 @@ mod tests {
             let stages = Vec::from_iter((0..stages).map(|n| Stage::new(name(n), StageKind::Map)));
             let own =
                 (0..resources).fold(Resources::new(), |all, n| all.quantity(name(n).as_str(), 1));
-            let provides = with_commands(own, &name(0), &Vec::from_iter(&stages), false);
+            let provides = with_commands(own, &name(0), &stages.iter().collect::<Vec<_>>(), false);
             quorate_work_queue::check::resources("provides", &provides).unwrap();
             assert_eq!(provides.labels_of(Stage::COMMANDS).map(<[_]>::len), listed);
         }

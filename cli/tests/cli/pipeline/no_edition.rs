@@ -63,7 +63,12 @@ fn a_stage_that_emits_fails_instead_of_losing_its_other_outputs() {
     let declared = stage("s", "map", &[], r#"touch "$out/lost""#);
     for stage in [
         with(declared, "emits", json!(true)),
-        stage("s", "map", &[], r#"touch "$out/items/a" "$out/lost""#),
+        stage(
+            "s",
+            "map",
+            &[],
+            r#"echo 1 >> "$WORK_EMIT_FILE"; touch "$out/lost""#,
+        ),
     ] {
         let bench = stored(&[stage]);
         let _worker = bench.work(&[]);

@@ -147,8 +147,8 @@ fn large_results_and_directories_of_a_batch_reach_its_join_and_the_command_line(
 }
 
 #[test]
-fn without_emits_a_directory_called_items_is_an_ordinary_output() {
-    let script = r#"cd "$out"; mkdir items; echo shop > index.html; echo cup > items/cup.html; echo 1 > items/.dot"#;
+fn without_emits_a_directory_called_items_next_to_other_files_is_an_ordinary_output() {
+    let script = r#"cd "$out"; mkdir -p items; echo shop > index.html; echo cup > items/cup.html; echo 1 > items/.dot"#;
     let project = Project::new(&[once(stage("a", "map", &[], script))]);
     project.write("in/x", "x");
     project.ends(0, &format!("{RUN} in/x"));
@@ -158,13 +158,15 @@ fn without_emits_a_directory_called_items_is_an_ordinary_output() {
 }
 
 #[test]
-fn a_command_that_emits_without_emits_fails_with_the_line_to_add() {
+fn without_emits_a_command_that_writes_only_items_emits_them() {
     for script in [
-        r#"echo 1 >> "$WORK_EMIT_FILE""#,
-        r#"cp "$WORK_INPUT" "$out/items/x""#,
+        r#"seq 2 >> "$WORK_EMIT_FILE""#,
+        r#"for n in 1 2; do mkdir "$out/items/$n"; echo $n > "$out/items/$n/result.json"; done"#,
     ] {
-        let messages = failure_of(stage("a", "map", &[], script));
-        assert!(messages.contains("`emits = true`"), "{messages}");
+        let project = Project::new(&[once(stage("a", "map", &[], script))]);
+        project.ends(0, "pipeline run p.yaml --local 0");
+        let (printed, _) = project.ends(0, "pipeline results p --local --lines");
+        assert_eq!(lines(&printed), [json!(1), json!(2)], "{script}");
     }
 }
 
@@ -175,6 +177,10 @@ fn a_file_that_no_reader_would_receive_fails_its_job() {
     let map = |script| stage("a", "map", &[], script);
     for (stage, expected) in [
         (emitting(r#"touch "$out/lost""#), "DIR/lost would be lost"),
+        (
+            map(r#"echo 1 >> "$WORK_EMIT_FILE"; touch "$out/lost""#),
+            "DIR/lost would be lost",
+        ),
         (
             emitting(r#"cd "$out"; mkdir d; touch items/a d/lost"#),
             "DIR/d/lost would be lost",

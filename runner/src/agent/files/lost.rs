@@ -15,14 +15,19 @@ use std::path::{Path, PathBuf};
 /// Maximum number of entries that are searched in one directory and below it. It exceeds the number of expected files.
 const SEARCHED_MAX: usize = 2 * limits::FILES_MAX;
 
+/// Returns the path of an output that is not in the items directory.
+pub(in crate::agent) async fn file_next_to_items(dir: &Dir) -> Result<Option<String>, Failure> {
+    let found = first_file(dir, format!("{OUTPUT}/"), |path| path == ITEMS).await;
+    found.map_err(io_failure(OUTPUT))
+}
+
 /// Fails if a job that emits items has other outputs.
 pub(in crate::agent) async fn check_next_to_items(dir: &Dir) -> Result<(), Failure> {
-    let found = first_file(dir, format!("{OUTPUT}/"), |path| path == ITEMS).await;
-    let Some(path) = found.map_err(io_failure(OUTPUT))? else {
+    let Some(path) = file_next_to_items(dir).await? else {
         return Ok(());
     };
     Err(Failure::dead(format!(
-        "WORK_OUTPUT_DIR/{path} would be lost, because a stage that emits passes on only its items; write the file to \
+        "WORK_OUTPUT_DIR/{path} would be lost, because a job that emits passes on only its items; write the file to \
          WORK_OUTPUT_DIR/items/, or to the working directory if it is temporary"
     )))
 }

@@ -18,9 +18,9 @@ pub(in crate::agent) fn is_outdated(
     if kind.filters_or_routes() {
         return has_outputs;
     }
-    if !emits {
-        let is_dropped = entry.handover.as_ref().is_some_and(|done| done.drop);
-        return is_dropped || !items.is_empty();
+    let is_dropped = entry.handover.as_ref().is_some_and(|done| done.drop);
+    if !emits && !is_dropped && items.is_empty() {
+        return false;
     }
     let files = items.iter().flat_map(|item| &item.inputs);
     let paths: Vec<&str> = files.filter_map(old_item_path).collect();
@@ -71,6 +71,7 @@ mod tests {
         for (kind, emits, outputs, items, expected) in [
             (Map, false, "7/a 7.tree/0/items/b", "", false),
             (Map, false, "7/index.html", "7/items/a", true),
+            (Map, false, "", "7/items/a", false),
             (Filter, false, "", "", false),
             (Filter, false, "7/a", "", true),
             (Map, true, "", "", false),

@@ -23,7 +23,7 @@ mod throttle;
 pub(super) use monitor::{Throttled, monitor};
 
 use super::cache::KeyedJob;
-use super::emit::{self, Emission, Outbox};
+use super::emit::{Emission, Outbox};
 use super::workdir::job_variables;
 use super::{Config, StartError};
 use address::Address;
@@ -104,10 +104,6 @@ impl Endpoint {
             let recorder = keyed.and_then(|job| job.recorder.as_ref());
             let outbox = Outbox::new(context, stage.emitted, recorder);
             if response::has_lines(&response) {
-                if emission == Emission::Undeclared {
-                    let cause = "the response has the type application/x-ndjson";
-                    return Err(emit::undeclared(cause).into());
-                }
                 let completion = response::emit(call.lines(response)?, outbox).await?;
                 call.finish();
                 return Ok(completion);
