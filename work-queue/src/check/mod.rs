@@ -19,10 +19,8 @@ mod pipeline_file;
 mod resources;
 mod settings;
 
-#[cfg(feature = "server")]
-pub(crate) use field::is_sha256;
 pub use field::within;
-pub(crate) use field::{blob, range, text};
+pub(crate) use field::{blob, is_sha256, range, text};
 pub(crate) use filter::redrive;
 pub(crate) use job::new_job;
 pub(crate) use pipeline::items;
