@@ -12,7 +12,7 @@ use crate::machine::types::{JobId, RunId, SessionId, Settlement, Stage, WorkerSt
 use quorate_core::types::LogTime;
 use quorate_core::{fixed_words, hash};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of declining workers that a stage records, and of characters of each reason.
@@ -21,6 +21,9 @@ const REASON_CHARS_MAX: usize = 512;
 
 /// The time within which a worker declines its next job. One that keeps a job for longer has begun to run it.
 const DECLINE_MS: u64 = 5_000;
+
+/// The time within which an idle worker leases a declined job. One that does not was probably killed, and only its session remains.
+const TAKEOVER_MS: u64 = 15_000;
 
 /// How the workers of a stage in a run differ. It is empty below machine level 5.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,6 +180,7 @@ impl QueueStateMachine {
         stage: &Stage,
         row: &StageRow,
         declining: &BTreeMap<String, String>,
+        now: LogTime,
     ) -> bool {
         let is_possible = !declining.is_empty() && row.counts.unfinished() > 0;
         let Some(queue) = row.queue.filter(|_| is_possible) else {
@@ -191,6 +195,22 @@ impl QueueStateMachine {
             })
         };
         let mut workers = self.index(queue).workers.iter().filter(can_lease);
-        workers.all(|name| declining.contains_key(&**name))
+        let is_long_ago = |time| now.saturating_ms_since(time) >= TAKEOVER_MS;
+        let is_overdue = row.counts.ready > 0
+            && declining
+                .keys()
+                .all(|worker| is_long_ago(row.differences.declines[worker.as_str()].at));
+        if !is_overdue {
+            return workers.all(|name| declining.contains_key(&**name));
+        }
+
+        let sessions = self.sessions.iter().map(|(_, session)| session);
+        let recent = sessions.filter(|session| !is_long_ago(session.used));
+        let recent: BTreeSet<&Arc<str>> = recent.map(|session| &session.worker).collect();
+        let is_active =
+            |name: &&Arc<str>| recent.contains(*name) || self.usage.get(*name).is_some();
+        workers
+            .filter(is_active)
+            .all(|name| declining.contains_key(&**name))
     }
 }

@@ -141,7 +141,7 @@ impl QueueStateMachine {
                 cached: row.cached,
                 mixed: row.is_mixed,
                 unpinned: row.is_unpinned,
-                is_declined: self.is_declined_by_all(stage, row, &declined),
+                is_declined: self.is_declined_by_all(stage, row, &declined, now),
                 declined,
                 mixed_parts: row.differences.mixed_parts,
             });

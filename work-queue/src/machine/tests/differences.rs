@@ -55,6 +55,23 @@ fn a_stage_is_declined_while_all_its_running_workers_decline() {
 }
 
 #[test]
+fn a_worker_that_leaves_the_declined_jobs_alone_stops_counting() {
+    let (mut rig, run) = started(5);
+    let (_, done) = lease(&mut rig, "killed", None);
+    rig.settle(done, complete("1")).unwrap();
+    let (_, declined) = lease(&mut rig, "old", None);
+    decline(&mut rig, declined);
+    assert!(!rig.run_view(run).stages[0].is_declined);
+    rig.pass(15_000);
+    assert!(rig.run_view(run).stages[0].is_declined);
+
+    // A long job shows that its worker is alive.
+    lease(&mut rig, "new", None);
+    rig.pass(15_000);
+    assert!(!rig.run_view(run).stages[0].is_declined);
+}
+
+#[test]
 fn a_stage_shows_the_parts_in_which_recipes_differ_from_level_5_on() {
     for (level, expected) in [(4, 0), (5, 0b1010)] {
         let (mut rig, run) = started(level);
