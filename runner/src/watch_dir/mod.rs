@@ -359,7 +359,8 @@ impl Watcher {
     }
 
     async fn feed(&self, run: &Run, entry: &BlobEntry) -> Result<()> {
-        let (url, root) = (self.watched.url(&entry.name), self.watched.root());
+        let url = self.watched.url(&entry.name);
+        let root = self.watched.root();
         let path = root.map_or_else(|| url.clone().into(), |root| root.join(&entry.name));
         let view = run.view().await?;
         let stored = self

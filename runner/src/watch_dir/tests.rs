@@ -39,7 +39,8 @@ async fn with_open_runs(dir: &Path, names: &[&str]) -> (Watcher, Memory) {
 /// Proves that the removal of a file cancels its run only if the run has not received the file.
 #[tokio::test]
 async fn a_run_that_has_its_file_continues_when_the_file_is_removed() {
-    let (dir, names) = (tempfile::tempdir().unwrap(), ["fed", "empty"]);
+    let dir = tempfile::tempdir().unwrap();
+    let names = ["fed", "empty"];
     let (watcher, mut memory) = with_open_runs(dir.path(), &names).await;
     let [fed, empty] = names.map(|name| memory.files[name].open.clone().unwrap());
     watcher
@@ -76,7 +77,8 @@ async fn a_file_is_not_retried_after_its_run_is_cancelled() {
 async fn a_link_that_replaces_a_listed_file_is_not_followed() {
     for replaced in ["sub/a", "sub"] {
         let [dir, private, store] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        let (dir, private) = (dir.path(), private.path());
+        let dir = dir.path();
+        let private = private.path();
         std::fs::create_dir(dir.join("sub")).unwrap();
         std::fs::create_dir(private.join("sub")).unwrap();
         let (mut watcher, memory) = with_open_runs(dir, &["sub/a"]).await;
